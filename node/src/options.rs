@@ -53,38 +53,44 @@ impl Default for CompactionPolicy {
     }
 }
 
-/// Options of a node, for programs that write them out field by field. So no field can be added: [`NodeConfig`] has all, with their ranges.
+/// Options of a node, for programs that write them out field by field. So no field can be added: [`NodeConfig`] has all, and setters. A
+/// value outside of its range is refused at the start; where no range is stated, any value is valid.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Heartbeats and elections.
+    /// Heartbeats and elections. `heartbeat`: 1 ms or more, 100 ms by default. `election_timeout_min`: at least twice that, 1 s by default.
+    /// `election_timeout_max`: from there to 1,000,000 days, 2 s by default.
     pub timing: Timing,
-    /// Limits for entries on their way to a peer.
+    /// Limits for entries on their way to a peer. `inflight_frames_max`: 1 or more, 4 by default. `inflight_bytes_max`: 1 or more, 8 MiB by
+    /// default. `frame_bytes_max`: up to 64 MiB, and within the transport's frame; 1 MiB by default.
     pub flow: FlowLimits,
-    /// Timeout of a request, waiting for a leader included. 5 s by default. After it, a proposal that is under way ends as
-    /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown); any other request as [`NoLeader`](consensus_api::Error::NoLeader).
+    /// Timeout of a request, waiting for a leader included: from `election_timeout_max` to 1,000,000 days, 5 s by default. After it, a
+    /// proposal that is under way ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown); any other request as
+    /// [`NoLeader`](consensus_api::Error::NoLeader).
     #[doc(alias = "timeout")]
     pub request_deadline: Duration,
     /// Timeout of a change of membership, including the time that new members need to catch up. After it, the change ends as
-    /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and so it does if the node knows no leader for `request_deadline`. 15 min
-    /// by default: longer than the engine's own limit.
+    /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and so it does if the node knows no leader for `request_deadline`. 100 ms
+    /// or more; 15 min by default, which is longer than the engine's own limit.
     #[doc(alias = "timeout")]
     pub change_deadline: Duration,
-    /// Bytes of requests under way on this node; further ones wait. 64 MiB by default.
+    /// Bytes of requests under way on this node; further ones wait. At least `command_bytes_max`; 64 MiB by default.
     pub request_bytes_max: usize,
-    /// Bytes of one command. 8 MiB by default; at most the transport's frame, and at most `request_bytes_max`.
+    /// Bytes of one command: from 1 to just below 64 MiB, within the transport's frame and `request_bytes_max`; 8 MiB by default.
     pub command_bytes_max: usize,
-    /// Bytes of commands that go into one entry, unless a single one is larger. 1 MiB by default.
+    /// Bytes of commands that go into one entry, unless a single one is larger: below 64 MiB, and within the transport's frame; 1 MiB by
+    /// default.
     pub entry_bytes_max: usize,
     /// Bytes of recent entries kept in memory. 32 MiB by default.
     pub cache_bytes_max: usize,
-    /// Bytes of entries handed to the state machine and not yet applied. 16 MiB by default.
+    /// Bytes of entries handed to the state machine and not yet applied: 1 or more, 16 MiB by default.
     pub apply_bytes_max: usize,
     /// Bytes of committed entries that the state machine is given before they are durable on this node's own disk. 0 by default: it is
     /// given nothing that its node could lose. With more, a leader with a slower disk than the others keeps answering: a quorum has the
     /// entries, and sends them again after a restart. No snapshot holds what the log lacks, and a state machine that persists its state
     /// itself ([`StateMachine::applied`](consensus_api::StateMachine::applied)) never runs ahead of the log.
     pub apply_ahead_bytes_max: usize,
-    /// How far this node's wall clock may be off those of the others before it reports that and hands over leadership. 10 s by default.
+    /// How far this node's wall clock may be off those of the others before it reports that and hands over leadership: 1 ms or more, 10 s
+    /// by default.
     #[doc(alias = "clock skew")]
     pub clock_ahead_max: Duration,
     /// Snapshots, and how much log is kept.
