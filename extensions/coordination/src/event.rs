@@ -16,11 +16,6 @@ pub struct Event {
 }
 
 impl Event {
-    /// The key and its value after the change, if it was not deleted.
-    pub(crate) fn present(&self) -> Option<&Arc<KeyValue>> {
-        (!self.is_delete).then_some(&self.now)
-    }
-
     /// The bytes of the key and its value before the change.
     pub(crate) fn bytes_before(&self) -> u64 {
         self.before.as_ref().map_or(0, |before| before.bytes())

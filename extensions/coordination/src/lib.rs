@@ -67,7 +67,7 @@ pub use lease::Lease;
 pub use lease_id::LeaseId;
 pub use lock::{Leadership, Lock};
 pub use observer::Observer;
-pub use range_query::{Detail, Direction, OrderBy, RangeAnswer, RangeQuery};
+pub use range_query::{Detail, Direction, OrderBy, RangeAnswer, RangeQuery, Selection};
 pub use refusal::Refusal;
 pub use revision::Revision;
 pub use store::contents::Contents;

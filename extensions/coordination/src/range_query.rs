@@ -1,6 +1,7 @@
 //! [`RangeQuery`]: reads keys, now or at an earlier revision.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -149,6 +150,19 @@ pub struct RangeAnswer {
     pub revision: Revision,
     /// The keys.
     pub pairs: Vec<KeyValue>,
+    /// Whether the limit left any out.
+    pub has_more: bool,
+    /// How many keys the range holds at the revision asked for, whatever the limit says.
+    pub count: u64,
+}
+
+/// Like a [`RangeAnswer`], but it shares the keys with the store: each takes 8 bytes, and has its value whatever the [`Detail`] says.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Selection {
+    /// The store's revision.
+    pub revision: Revision,
+    /// The keys.
+    pub pairs: Vec<Arc<KeyValue>>,
     /// Whether the limit left any out.
     pub has_more: bool,
     /// How many keys the range holds at the revision asked for, whatever the limit says.

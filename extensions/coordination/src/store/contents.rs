@@ -11,9 +11,10 @@ use crate::event::Event;
 use crate::key_range::{End, KeyRange};
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
-use crate::range_query::{Detail, RangeAnswer, RangeQuery};
+use crate::range_query::{Detail, RangeAnswer, RangeQuery, Selection};
 use crate::refusal::Refusal;
 use crate::revision::Revision;
+use crate::store::history::History;
 
 /// The keys, now and at each revision since the last compaction. Cloning is cheap: both sides share what neither changes. So a read clones it
 /// where commands are applied, and searches it elsewhere.
@@ -25,10 +26,10 @@ pub struct Contents {
     /// The oldest revision that can be read.
     compacted: Revision,
     keys: OrdMap<Bytes, Arc<KeyValue>>,
-    changes: OrdMap<Revision, Arc<[Event]>>,
-    /// The positions of a key's first and last change among those of a revision. Nearly always they are the same.
-    positions: OrdMap<(Bytes, Revision), (u32, u32)>,
-    /// How many changes of the oldest revision have no position any more.
+    history: History,
+    /// What a key was before each revision that replaced or deleted it. A key that was only created needs no entry: its own revision tells.
+    replaced: OrdMap<(Bytes, Revision), Arc<KeyValue>>,
+    /// How many changes of the oldest revision have no such entry any more.
     reclaimed: usize,
     /// The bytes of all keys and values.
     live_bytes: u64,
@@ -43,8 +44,8 @@ impl Default for Contents {
             revision: Revision::FIRST,
             compacted: Revision::ZERO,
             keys: OrdMap::new(),
-            changes: OrdMap::new(),
-            positions: OrdMap::new(),
+            history: History::default(),
+            replaced: OrdMap::new(),
             reclaimed: 0,
             live_bytes: 0,
             history_bytes: 0,
@@ -90,30 +91,48 @@ impl Contents {
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the revision asked for cannot be read.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeAnswer, Refusal> {
-        self.check_readable(query.revision)?;
-        let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        // Without an order of its own the first ones suffice, and one more, which tells whether there are any.
-        let collected = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
-        let (mut count, mut found) = (0, Vec::new());
-        self.visit(&query.range, query.revision.unwrap_or(self.revision), |pair| {
-            count += 1;
-            if query.detail != Detail::Count && found.len() < collected && query.includes(pair) {
-                found.push(pair.clone());
-            }
-        });
-        if query.order.is_some() {
-            found.sort_by(|one, other| query.compare(one, other));
-        }
-        let has_more = found.len() > limit;
-        found.truncate(limit);
-        let pairs = found.into_iter().map(|pair| {
+        let Selection { revision, pairs, has_more, count } =
+            self.select(query, u64::MAX)?.unwrap_or_default();
+        let pairs = pairs.into_iter().map(|pair| {
             let mut pair = Arc::unwrap_or_clone(pair);
             if query.detail == Detail::WithoutValues {
                 pair.value = Bytes::new();
             }
             pair
         });
-        Ok(RangeAnswer { revision: self.revision, pairs: pairs.collect(), has_more, count })
+        Ok(RangeAnswer { revision, pairs: pairs.collect(), has_more, count })
+    }
+
+    /// Like [`range`](Self::range), for servers: it copies nothing, and gives up with `None` once it has looked at more than so many keys.
+    /// Then search again where nobody waits.
+    ///
+    /// # Errors
+    /// As [`range`](Self::range).
+    pub fn select(&self, query: &RangeQuery, keys_max: u64) -> Result<Option<Selection>, Refusal> {
+        self.check_readable(query.revision)?;
+        let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+        // Without an order of its own the first ones suffice, and one more, which tells whether there are any.
+        let collected = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
+        let (mut seen, mut count, mut pairs) = (0, 0, Vec::new());
+        let visited = self.visit_while(&query.range, query.revision.unwrap_or(self.revision), |pair| {
+            seen += 1;
+            if let Some(pair) = pair {
+                count += 1;
+                if query.detail != Detail::Count && pairs.len() < collected && query.includes(pair) {
+                    pairs.push(pair.clone());
+                }
+            }
+            if seen > keys_max { Break(()) } else { Continue(()) }
+        });
+        if visited.is_break() {
+            return Ok(None);
+        }
+        if query.order.is_some() {
+            pairs.sort_by(|one, other| query.compare(one, other));
+        }
+        let has_more = pairs.len() > limit;
+        pairs.truncate(limit);
+        Ok(Some(Selection { revision: self.revision, pairs, has_more, count }))
     }
 
     /// Reads the first keys that a query asks for, until they take so many bytes, and says whether there are more. For long lists: further
@@ -181,24 +200,30 @@ impl Contents {
             return Continue(());
         }
         let mut live = self.keys.range::<_, [u8]>(range.bounds()).map(|(_, pair)| pair).peekable();
-        if revision < self.revision {
-            // Keys that have changed since, in the order of all keys.
-            let mut changed = self.changed_from(Included((range.start.clone(), Revision::ZERO)), range);
-            while let Some(key) = changed {
-                while let Some(unchanged) = live.next_if(|pair| pair.key < key) {
-                    each(Some(unchanged))?;
-                }
-                let _ = live.next_if(|pair| pair.key == key);
-                each(self.at(&key, revision))?;
-                changed = self.changed_from(Excluded((key, Revision(u64::MAX))), range);
-            }
+        if revision >= self.revision {
+            return live.try_for_each(|pair| each(Some(pair)));
         }
-        live.try_for_each(|pair| each(Some(pair)))
+        // Keys that were replaced or deleted, in the order of all keys.
+        let mut changed = self.changed_from(Included((range.start.clone(), Revision::ZERO)), range);
+        while let Some(key) = changed {
+            while let Some(unchanged) = live.next_if(|pair| pair.key < key) {
+                each(if_put_by(unchanged, revision))?;
+            }
+            let now = live.next_if(|pair| pair.key == key);
+            match self.replaced_from(&key, revision.next()).or(now) {
+                Some(pair) => each(if_put_by(pair, revision))?,
+                // Transactions count these, and replicas differ in how much they have reclaimed from before the compaction.
+                None if self.replaced_from(&key, self.compacted).is_some() => each(None)?,
+                None => {}
+            }
+            changed = self.changed_from(Excluded((key, Revision(u64::MAX))), range);
+        }
+        live.try_for_each(|pair| each(if_put_by(pair, revision)))
     }
 
-    /// The next key of the range that was changed since the last compaction.
+    /// The next key of the range that was replaced or deleted since the last compaction.
     fn changed_from(&self, from: std::ops::Bound<(Bytes, Revision)>, range: &KeyRange) -> Option<Bytes> {
-        let ((key, _), _) = self.positions.range((from, Unbounded)).next()?;
+        let ((key, _), _) = self.replaced.range((from, Unbounded)).next()?;
         let is_within = match &range.end {
             End::Start => *key == range.start,
             End::Before(end) => key < end,
@@ -207,34 +232,32 @@ impl Contents {
         is_within.then(|| key.clone())
     }
 
-    /// The key as it was at this revision.
-    fn at(&self, key: &Bytes, revision: Revision) -> Option<&Arc<KeyValue>> {
-        let place = |revision| (key.clone(), revision);
-        let mut until = self.positions.range(place(Revision::ZERO)..=place(revision));
-        if let Some(((_, changed), (_, last))) = until.next_back() {
-            return self.event(*changed, *last)?.present();
-        }
-        let mut since = self.positions.range(place(revision)..=place(Revision(u64::MAX)));
-        match since.next() {
-            Some(((_, changed), (first, _))) => self.event(*changed, *first)?.before.as_ref(),
-            None => self.keys.get(key),
-        }
-    }
-
-    fn event(&self, revision: Revision, position: u32) -> Option<&Event> {
-        self.changes.get(&revision)?.get(position as usize)
+    /// What the key was before it was first replaced or deleted from this revision on.
+    fn replaced_from(&self, key: &Bytes, first: Revision) -> Option<&Arc<KeyValue>> {
+        let ((found, _), before) = self.replaced.range((key.clone(), first)..).next()?;
+        (found == key).then_some(before)
     }
 
     /// How many changes it can find by their key.
     #[cfg(test)]
     pub(crate) fn kept_changes(&self) -> usize {
-        self.positions.len()
+        self.replaced.len()
     }
 
     /// The changes from this revision on, each revision's in the order in which they were made.
     pub(crate) fn changes_from(&self, first: Revision) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
-        self.changes.range(first.max(self.compacted)..).map(|(revision, events)| (*revision, events))
+        self.history.since(first.max(self.compacted))
     }
+
+    /// It may begin before the last compaction.
+    pub(crate) const fn history(&self) -> &History {
+        &self.history
+    }
+}
+
+/// The key, unless it was put after this revision.
+fn if_put_by(pair: &Arc<KeyValue>, revision: Revision) -> Option<&Arc<KeyValue>> {
+    (pair.mod_revision <= revision).then_some(pair)
 }
 
 /// Changing. What is changed belongs to the next revision, which [`commit`](Self::commit) begins.
@@ -265,13 +288,14 @@ impl Contents {
             return;
         }
         self.revision = self.revision.next();
-        for (position, event) in (0..).zip(&events) {
-            let place = (event.now.key.clone(), self.revision);
-            let first = self.positions.get(&place).map_or(position, |(first, _)| *first);
-            self.positions.insert(place, (first, position));
+        // Backwards: of several changes of a key, the first one knows what was there before the revision.
+        for event in events.iter().rev() {
+            if let Some(before) = &event.before {
+                self.replaced.insert((before.key.clone(), self.revision), before.clone());
+            }
             self.history_bytes += event.bytes_before();
         }
-        self.changes.insert(self.revision, events.into());
+        self.history.push(self.revision, events.into());
     }
 
     /// Refuses reads before this revision from now on. [`reclaim`](Self::reclaim) frees their memory.
@@ -288,19 +312,19 @@ impl Contents {
     pub(crate) fn reclaim(&mut self, changes_max: usize) {
         let mut left = changes_max;
         while left > 0
-            && let Some((revision, events)) = self.changes.get_min()
-            && *revision < self.compacted
+            && let Some((revision, events)) = self.history.oldest()
+            && revision < self.compacted
         {
-            let (revision, events) = (*revision, events.clone());
+            let events = events.clone();
             let now = events.len().min(self.reclaimed + left);
             for event in &events[self.reclaimed..now] {
-                self.positions.remove(&(event.now.key.clone(), revision));
+                self.replaced.remove(&(event.now.key.clone(), revision));
                 self.history_bytes -= event.bytes_before();
             }
             left -= now - self.reclaimed;
             self.reclaimed = now;
             if now == events.len() {
-                self.changes.remove(&revision);
+                self.history.forget_oldest();
                 self.reclaimed = 0;
             }
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod contents;
 mod draft;
+pub(crate) mod history;
 pub(crate) mod leases;
 mod plan;
 mod snapshot;

@@ -4,12 +4,12 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::task::AtomicWaker;
-use imbl::OrdMap;
 
 use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::revision::Revision;
 use crate::store::contents::Contents;
+use crate::store::history::History;
 use crate::watch::interests::{Interests, WatchId};
 
 /// Changes of one revision.
@@ -17,8 +17,6 @@ pub(super) type Changed = (Revision, Arc<[Event]>);
 
 /// How many revisions wait for a watch. One that falls further behind reads them from the history again, so that it takes no memory.
 const WAITING_MAX: usize = if cfg!(test) { 3 } else { 1000 };
-/// How many old revisions each new one forgets after a compaction.
-const FORGOTTEN_MAX: usize = 32;
 
 /// What has changed, and who watches it.
 #[derive(Debug)]
@@ -37,7 +35,7 @@ pub(super) struct State {
     /// Everything up to here was handed out.
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
-    pub(super) changes: OrdMap<Revision, Arc<[Event]>>,
+    pub(super) changes: History,
     interests: Interests,
     inboxes: HashMap<WatchId, Arc<Inbox>>,
     newest: WatchId,
@@ -73,7 +71,6 @@ impl Hub {
         let mut state = self.state();
         state.compacted = contents.compacted();
         for (revision, events) in contents.changes_from(state.revision.next()) {
-            state.changes.insert(revision, events.clone());
             for id in state.interests.of(events) {
                 if let Some(inbox) = state.inboxes.get(&id) {
                     inbox.receive((revision, events.clone()));
@@ -81,20 +78,14 @@ impl Hub {
             }
         }
         state.revision = contents.revision();
-        for _ in 0..FORGOTTEN_MAX {
-            match state.changes.get_min().map(|(revision, _)| *revision) {
-                Some(oldest) if oldest < state.compacted => drop(state.changes.remove(&oldest)),
-                _ => break,
-            }
-        }
+        state.changes = contents.history().clone();
     }
 
     /// The store was replaced by a snapshot. Each watch goes on where it is, with the snapshot's history.
     pub(crate) fn reset(&self, contents: &Contents) {
         let mut state = self.state();
         let next = state.revision.next();
-        state.changes =
-            contents.changes_from(Revision::ZERO).map(|(at, events)| (at, events.clone())).collect();
+        state.changes = contents.history().clone();
         (state.revision, state.compacted) = (contents.revision(), contents.compacted());
         for inbox in state.inboxes.values() {
             let mut waiting = lock(&inbox.waiting);

@@ -154,12 +154,12 @@ impl Watch {
         }
         let concerns = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));
         let (mut found, mut read_upto) = (Vec::new(), newest);
-        for (scanned, (revision, events)) in (1..).zip(changes.range(first..)) {
+        for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
             if concerns(events) {
-                found.push((*revision, events.clone()));
+                found.push((revision, events.clone()));
             }
             if found.len() == READ_MAX || scanned == SCANNED_MAX {
-                read_upto = *revision;
+                read_upto = revision;
                 break;
             }
         }

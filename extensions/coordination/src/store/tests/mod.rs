@@ -138,6 +138,33 @@ fn history_is_forgotten_as_fast_as_it_grows() {
 }
 
 #[test]
+fn a_search_gives_up_after_so_many_keys_at_any_revision() {
+    let mut log = Log::default();
+    for key in ["a", "b", "c"] {
+        log.transact(Transaction::new().then(Put::new(key, "1")));
+    }
+    let (contents, all) = (log.store.contents(), RangeQuery::new(KeyRange::all()).limit(1));
+    assert_eq!(contents.select(&all, 2), Ok(None));
+    assert_eq!(contents.select(&all.clone().at(Revision(2)), 2), Ok(None));
+    let found = contents.select(&all, 3).unwrap().unwrap();
+    assert_eq!((found.pairs.len(), found.has_more, found.count), (1, true, 3));
+}
+
+#[test]
+fn a_read_looks_at_as_many_keys_before_and_after_they_are_reclaimed() {
+    let mut log = Log::default();
+    let many = (0..128).fold(Transaction::new(), |all, key| all.then(Put::new(format!("{key}"), "1")));
+    log.transact(many);
+    log.transact(Transaction::new().then(Delete::new(KeyRange::all())));
+    let kept = log.transact(Transaction::new().then(Put::new("a", "1"))).revision;
+    log.transact(Transaction::new().then(Put::new("a", "2")));
+    log.apply(Command::Compact(kept)).unwrap();
+    assert!(log.store.contents().kept_changes() > 1);
+    let found = log.store.contents().select(&RangeQuery::new(KeyRange::all()).at(kept), 1);
+    assert_eq!(found.unwrap().unwrap().count, 1);
+}
+
+#[test]
 fn pages_are_together_the_whole_list_at_one_revision() {
     let mut log = Log::default();
     for key in 0..100 {

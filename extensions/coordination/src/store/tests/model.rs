@@ -215,7 +215,7 @@ fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
         let mut state = before.clone();
         for event in events.iter() {
             assert_eq!(event.before.as_deref(), state.get(&event.now.key), "{revision}");
-            match event.present() {
+            match (!event.is_delete).then_some(&event.now) {
                 Some(now) => drop(state.insert(now.key.clone(), now.as_ref().clone())),
                 None => drop(state.remove(&event.now.key)),
             }
