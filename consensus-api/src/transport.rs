@@ -211,6 +211,12 @@ pub trait Transport: Send + 'static {
         let _ = (node, address);
     }
 
+    /// A member may be at this address, which is a hint and may be wrong. The transport tries it beside the others whenever it has to
+    /// connect, until the next hint. It ends no connection. A transport that cannot tell which node answers does nothing.
+    fn suggest_address(&self, node: NodeId, address: &str) {
+        let _ = (node, address);
+    }
+
     /// Checks an address that an operator gives for a member, before it goes into the membership. Returns it in the form that
     /// [`set_address`](Self::set_address) takes. A transport with its own kind of addresses accepts any.
     ///

@@ -67,6 +67,13 @@ impl Links {
         }
     }
 
+    pub(crate) fn suggest_address(&mut self, peer: NodeId, address: &str) {
+        match self.by_peer.get(&peer) {
+            Some(link) => link.addresses.suggest(address),
+            None => self.add(peer, PeerAddresses::configured(address)),
+        }
+    }
+
     /// Starts to dial a peer, unless it is this node itself.
     fn add(&mut self, peer: NodeId, addresses: PeerAddresses) {
         if peer == self.registry.identity.node {

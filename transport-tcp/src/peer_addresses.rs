@@ -6,12 +6,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The possible addresses of a peer. There are two sources, and either may be newer: the address in the members' log, and the one that
-/// this node was configured with at its start, for example after all machines have moved.
+/// The possible addresses of a peer. Any of them may be the newest: the one in the members' log; the one that this node was configured with
+/// at its start, for example after all machines have moved; and the last hint, such as of discovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Sources {
     log: Option<Arc<str>>,
     configured: Option<Arc<str>>,
+    suggested: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -37,20 +38,29 @@ struct Outage {
 impl Sources {
     /// Each address once, the one from the log first.
     fn all(&self) -> Vec<Arc<str>> {
-        let configured = self.configured.iter().filter(|configured| self.log.as_ref() != Some(configured));
-        self.log.iter().chain(configured).cloned().collect()
+        let mut all = Vec::new();
+        for address in [&self.log, &self.configured, &self.suggested].into_iter().flatten() {
+            if !all.contains(address) {
+                all.push(Arc::clone(address));
+            }
+        }
+        all
     }
 }
 
 impl PeerAddresses {
     /// Of a peer whose address was configured at this node's start.
     pub(crate) fn configured(address: &str) -> Self {
-        Self::new(Sources { log: None, configured: Some(address.into()) })
+        Self::new(Sources { log: None, configured: Some(address.into()), suggested: None })
     }
 
     /// Of a peer whose address came from the log, and may have been configured too.
     pub(crate) fn from_log(address: &str, configured: Option<&str>) -> Self {
-        Self::new(Sources { log: Some(address.into()), configured: configured.map(Into::into) })
+        Self::new(Sources {
+            log: Some(address.into()),
+            configured: configured.map(Into::into),
+            suggested: None,
+        })
     }
 
     fn new(sources: Sources) -> Self {
@@ -70,6 +80,14 @@ impl PeerAddresses {
                 self.contact().address = None;
             }
             moves
+        });
+    }
+
+    /// Takes a hint. The dialers are not notified, so a wrong one ends no connection; they use it at their next attempt.
+    pub(crate) fn suggest(&self, address: &str) {
+        self.sources.send_if_modified(|sources| {
+            sources.suggested = Some(address.into());
+            false
         });
     }
 

@@ -213,6 +213,12 @@ impl Transport for Tcp {
         }
     }
 
+    fn suggest_address(&self, node: NodeId, address: &str) {
+        if let Stage::Attached(links) = &mut *self.stage() {
+            links.suggest_address(node, address);
+        }
+    }
+
     /// An empty address means that each member is configured with one.
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
         if address.is_empty() || self.resolver.is_some() {

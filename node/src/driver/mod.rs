@@ -266,6 +266,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     Err(error) => drop(answer.send(Err(error))),
                 },
                 Request::Note(note) => self.replica.note(note),
+                Request::SuggestAddress(node, address) => {
+                    if self.replica.engine().membership().contains(node) {
+                        self.transport.suggest_address(node, &address);
+                    }
+                }
                 Request::Snapshot(answer) => {
                     self.ticket += 1;
                     self.snapshots.insert(self.ticket, answer);

@@ -102,6 +102,13 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::SetAddress { node: node.into(), address: address.into() }).await
     }
 
+    /// Lets this node look for a member at this address, too. It needs no leader, and a wrong hint does no harm: the leader records an
+    /// address only once the member has answered there.
+    pub fn suggest_address(&self, node: impl Into<NodeId>, address: impl Into<String>) {
+        // A node that has stopped looks for no member.
+        let _ = self.shared().send(Request::SuggestAddress(node.into(), address.into()));
+    }
+
     /// Transfers leadership to `to`, or to the member that the leader chooses. Writes wait meanwhile, for one election timeout at most.
     ///
     /// # Errors

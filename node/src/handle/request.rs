@@ -1,7 +1,7 @@
 //! [`Request`]: what a handle asks of its node.
 
 use bytes::Bytes;
-use consensus_api::{Error, Index, Membership, SessionOp, StateMachine};
+use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
 use tokio::sync::oneshot;
 
 use crate::handle::ticket::{ProposalTicket, ReadTicket, Waiter, Written};
@@ -18,6 +18,7 @@ pub(crate) enum Request<S: StateMachine> {
     Administer { admin_request: Box<AdminRequest>, answer: oneshot::Sender<Result<(), Error>> },
     Members(oneshot::Sender<Membership>),
     Note(String),
+    SuggestAddress(NodeId, String),
     Snapshot(oneshot::Sender<Result<Index, Error>>),
     Stop(oneshot::Sender<()>),
 }
@@ -65,7 +66,7 @@ impl<S: StateMachine> Request<S> {
             Self::Administer { answer, .. } => drop(answer.send(Err(error))),
             Self::Snapshot(answer) => drop(answer.send(Err(error))),
             // The caller sees that its channel is closed.
-            Self::Members(_) | Self::Note(_) | Self::Stop(_) => {}
+            Self::Members(_) | Self::Note(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
         }
     }
 }
