@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use quorate::Secret;
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig};
 
 use crate::console;
+use crate::credentials::Shown;
 use crate::units::seconds;
 
 /// How a member finds the others.
@@ -24,6 +24,9 @@ pub struct DiscoveryOptions {
     /// A machine that stands by replaces a member that has been dead for so long.
     #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = |text: &str| seconds(text, (10, 31_536_000)))]
     pub replace_after: Option<u64>,
+    /// Where the other machines reach this one, if that is not what --peer-listen says, such as behind a port mapping.
+    #[arg(long, value_name = "ADDR", requires = "seeds")]
+    pub peer_advertise: Option<String>,
 }
 
 impl DiscoveryOptions {
@@ -36,14 +39,19 @@ impl DiscoveryOptions {
         cluster: &str,
         listen: SocketAddr,
         folder: &Path,
-        secret: Option<Secret>,
+        shown: &Shown,
     ) -> Result<Option<(Discovery, Assignment)>, String> {
         if self.seeds.is_empty() {
             return Ok(None);
         }
+        if shown.are_asked_for() && shown.secret.is_none() {
+            return Err(
+                "certificates do not protect the gossip of --seeds; set --secret-file, too".to_owned()
+            );
+        }
         let replace_after = self.replace_after.map(Duration::from_secs);
-        let config = DiscoveryConfig::default().secret(secret).replace_after(replace_after);
-        let config = config.expected(self.expect.unwrap_or_default());
+        let config = DiscoveryConfig::default().secret(shown.secret.clone()).replace_after(replace_after);
+        let config = config.expected(self.expect.unwrap_or_default()).advertised(self.peer_advertise.clone());
         let discovery = config.start(cluster, &self.seeds, listen, folder).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         console::print(format_args!("looks for cluster {cluster} at {}", self.seeds.join(", ")));

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
 use quorate::{Node, NodeId};
-use status_page::{PagePassword, PageTls, StatusPage, StatusPageConfig};
+use quorate_discovery::Discovery;
+use status_page::{MetricsText, PagePassword, PageTls, StatusPage, StatusPageConfig};
 use tokio::sync::Mutex;
 
 use crate::credentials::ListenerTls;
@@ -30,6 +31,9 @@ pub struct Http {
     /// The status pages of the other members.
     #[arg(skip)]
     pub pages: BTreeMap<NodeId, String>,
+    /// What gossip says of the machines is among the metrics.
+    #[arg(skip)]
+    pub discovery: Option<Discovery>,
 }
 
 impl Http {
@@ -53,6 +57,7 @@ impl Http {
             .hosts(self.hosts)
             .password(is_asked_for.then_some(password))
             .pages(self.pages)
+            .metrics(self.discovery.map(|discovery| MetricsText::new(move || discovery.metrics_text())))
             .admin_command(Some(format!("kv admin --endpoint {endpoint}")));
         let mut pages = Vec::new();
         for (address, tls) in [(self.address, None), (self.https, tls.map(page_tls))] {

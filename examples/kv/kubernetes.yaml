@@ -160,6 +160,7 @@ spec:
               app: kv
       ports:
         - port: 7000
+        - {port: 7000, protocol: UDP} # for --seeds
     - from:
         - podSelector:
             matchLabels:

@@ -198,8 +198,8 @@ async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
         |sentence: String| options.id.map_or(sentence.clone(), |id| format!("node {id}: {sentence}"));
     let shown = options.credentials.load().map_err(of_node)?;
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
-    let (cluster, secret) = (&options.common.cluster, shown.secret.clone());
-    let found = options.discovery.find(cluster, peer_listener.local_addr(), &options.data, secret).await?;
+    let (cluster, listen) = (&options.common.cluster, peer_listener.local_addr());
+    let found = options.discovery.find(cluster, listen, &options.data, &shown).await?;
     let (id, peers, members, joins) = if let Some((_, place)) = &found {
         (place.node, place.peers.clone().into(), place.members.clone(), place.joins)
     } else {
@@ -215,7 +215,10 @@ async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
         client: options.listen.clone(),
         tls_listen: options.tls_listen.clone(),
         sessions: options.client_listen.clone(),
-        http: options.http.clone(),
+        http: Http {
+            discovery: found.as_ref().map(|(discovery, _)| discovery.clone()),
+            ..options.http.clone()
+        },
         peer_listener,
         peers: peers.clone(),
         members,

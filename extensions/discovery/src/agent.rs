@@ -1,47 +1,45 @@
-//! [`Agent`]: what a machine does until it has a place in a cluster, and what it tells the others afterwards. It does no I/O: the simulation in
-//! its tests runs the same code.
+//! [`Agent`]: what a machine does until it has a place in a cluster, and what it tells the others afterwards. It does no I/O, so the
+//! simulation runs the same code.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use consensus_api::NodeId;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
 
 use crate::assignment::Assignment;
+use crate::autopilot::Presence;
 use crate::bootstrap::{Bootstrap, Candidate, Message, Outbox, View};
 use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::Gossip;
 use crate::machine::{Machine, MachineId};
 use crate::records::Record;
+use crate::seeds::Seeds;
 use crate::state_file::State;
 use crate::version_vector::Version;
 
-/// How often a machine without a place knocks at the seeds, and one that has a place.
-const KNOCK_EVERY: Duration = Duration::from_millis(300);
-const KNOCK_RARELY: Duration = Duration::from_secs(5);
+/// How often a machine without a place greets the seeds that have not answered, and one that has a place.
+const HELLO_EVERY: Duration = Duration::from_millis(300);
+const HELLO_RARELY: Duration = Duration::from_secs(2);
 /// How often it asks for the cluster, and to be added.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How often it looks whether a cluster can be bootstrapped.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-
-/// The addresses of a seed, and who answers there.
-#[derive(Clone, Default, Debug)]
-struct Seed {
-    addresses: Vec<SocketAddr>,
-    machine: Option<MachineId>,
-}
 
 pub(crate) struct Agent {
     expected: usize,
     state: State,
     gossip: Gossip,
     bootstrap: Bootstrap,
-    seeds: Vec<Seed>,
-    knock: Duration,
-    ask: Duration,
-    look: Duration,
+    seeds: Seeds,
+    presence: Presence,
+    /// The node that was last said to lead, until it is asked.
+    leader: Option<NodeId>,
+    hello_at: Duration,
+    ask_at: Duration,
+    look_at: Duration,
     /// Why it still has to wait.
     waits_for: Option<String>,
     rng: StdRng,
@@ -62,11 +60,10 @@ impl Agent {
     pub(crate) fn new(
         state: State,
         at: Location,
-        seeds: usize,
-        (expected, voters_max): (usize, usize),
-        seed: u64,
+        seeds: Seeds,
+        (expected, voters): (usize, usize),
+        mut rng: StdRng,
     ) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
         let me = Record {
             machine: state.machine,
             version: Version { start: state.start, change: 0 },
@@ -75,17 +72,20 @@ impl Agent {
             started_at: at.started_at,
             node: None,
             cluster: None,
+            has_left: false,
         };
         let (vote, initial) = (state.vote.clone(), state.initial.clone());
         let mut agent = Self {
             expected,
             gossip: Gossip::new(me, rng.random()),
-            bootstrap: Bootstrap::new(state.machine, (expected, voters_max), vote, initial),
+            bootstrap: Bootstrap::new(state.machine, (expected, voters), vote, initial),
             state,
-            seeds: vec![Seed::default(); seeds],
-            knock: Duration::ZERO,
-            ask: Duration::ZERO,
-            look: Duration::ZERO,
+            seeds,
+            presence: Presence::Member,
+            leader: None,
+            hello_at: Duration::ZERO,
+            ask_at: Duration::ZERO,
+            look_at: Duration::ZERO,
             waits_for: None,
             rng,
             outbox: Vec::new(),
@@ -100,20 +100,27 @@ impl Agent {
         &self.state
     }
 
-    /// Why this machine has no place yet.
-    pub(crate) fn waits_for(&self) -> Option<&str> {
-        self.waits_for.as_deref().filter(|_| self.node().is_none())
+    pub(crate) const fn gossip(&self) -> &Gossip {
+        &self.gossip
     }
 
-    pub(crate) fn machines(&self) -> Vec<Machine> {
-        self.gossip.machines()
+    /// Why this machine is not in the cluster, although it wants to be.
+    pub(crate) fn waits_for(&self) -> Option<&str> {
+        self.waits_for.as_deref().filter(|_| self.seeks_place())
+    }
+
+    pub(crate) fn has_place(&self) -> bool {
+        self.node().is_some()
+    }
+
+    fn seeks_place(&self) -> bool {
+        !self.has_place() || self.presence == Presence::Returning
     }
 
     /// The name of a seed was resolved.
-    pub(crate) fn set_seed(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
-        if let Some(seed) = self.seeds.get_mut(seed) {
-            seed.addresses = addresses;
-        }
+    pub(crate) fn resolve_seed(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
+        self.seeds.resolve(seed, addresses);
+        self.hello_at = Duration::ZERO;
     }
 
     pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Datagram)> {
@@ -127,107 +134,90 @@ impl Agent {
         std::mem::take(&mut self.requests)
     }
 
-    pub(crate) fn answer(&mut self, to: SocketAddr, node: u64, outcome: JoinOutcome) {
-        self.outbox.push((to, Datagram::Joined { node, outcome }));
+    pub(crate) fn answer(&mut self, to: SocketAddr, machine: MachineId, outcome: JoinOutcome) {
+        self.outbox.push((to, Datagram::Joined { machine, outcome }));
     }
 
-    pub(crate) fn leave(&mut self) {
-        self.gossip.leave();
+    /// What has become of this machine's node.
+    pub(crate) fn set_presence(&mut self, presence: Presence) {
+        self.presence = presence;
+        if self.gossip.me().has_left != (presence == Presence::Left) {
+            self.gossip.say(|me| me.has_left = presence == Presence::Left);
+            self.gossip.broadcast();
+        }
     }
 
     /// When [`advance`](Self::advance) is to be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
-        let next = self.gossip.wakes_at().min(self.knock);
-        if self.node().is_some() { next } else { next.min(self.look) }
+        let next = self.gossip.wakes_at().min(self.hello_at);
+        if self.seeks_place() { next.min(self.look_at) } else { next }
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
         self.gossip.advance(now);
-        if now >= self.knock {
-            self.knock = now + if self.node().is_some() { KNOCK_RARELY } else { KNOCK_EVERY };
-            self.knock_at_seeds();
-            self.remember_peers();
+        if now >= self.hello_at {
+            self.hello_at = now + if self.seeks_place() { HELLO_EVERY } else { HELLO_RARELY };
+            let machines = self.gossip.machines();
+            self.greet_seeds(&machines);
+            self.remember_peers(&machines);
         }
-        if now >= self.look && self.node().is_none() {
-            self.look = now + LOOK_EVERY;
+        if now >= self.look_at && self.seeks_place() {
+            self.look_at = now + LOOK_EVERY;
             self.find_place(now);
         }
     }
 
-    /// Finds out who is at the seeds where nobody is known to live.
-    fn knock_at_seeds(&mut self) {
-        let machines = self.gossip.machines();
-        let lives =
-            |machine| machines.iter().any(|known| Some(known.id) == machine && known.suspected_for.is_none());
-        for (at, seed) in self.seeds.iter_mut().enumerate().filter(|(_, seed)| !lives(seed.machine)) {
-            seed.machine = None;
-            let knock = Datagram::Knock {
-                seed: at as u16,
-                peer: self.gossip.peer().clone(),
-                record: self.gossip.me().clone(),
-            };
-            self.outbox.extend(seed.addresses.iter().map(|address| (*address, knock.clone())));
+    /// Finds out who is at the seeds where no machine is known to live.
+    fn greet_seeds(&mut self, machines: &[Machine]) {
+        let is_alive = |id| machines.iter().any(|known| known.id == id && known.is_alive());
+        for at in self.seeds.vacant(is_alive) {
+            let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
+            self.outbox.push((at, Datagram::Hello { at, peer, record }));
         }
     }
 
     fn find_place(&mut self, now: Duration) {
-        let machines = self.gossip.machines();
-        let living: Vec<&Machine> =
-            machines.iter().filter(|machine| machine.suspected_for.is_none()).collect();
-        let members: Vec<&&Machine> = living.iter().filter(|machine| machine.cluster.is_some()).collect();
-        let is_due = now >= self.ask;
-        if self.state.initial.is_some() {
-            let members: Vec<_> = members.into_iter().filter(|machine| machine.node.is_some()).collect();
-            if is_due && !members.is_empty() {
-                self.ask = now + ASK_EVERY;
-                let to = members[self.rng.random_range(0..members.len())].endpoint;
-                let node = self.state.node.unwrap_or_else(|| self.free_node(&machines));
-                self.state.node = Some(node);
-                let address = self.gossip.me().address.clone();
-                self.outbox
-                    .push((to, Datagram::Join(JoinRequest { machine: self.state.machine, node, address })));
+        let mut living = self.gossip.machines();
+        living.retain(Machine::is_alive);
+        let is_member = |machine: &&Machine| machine.cluster.is_some() && machine.id != self.state.machine;
+        let members: Vec<&Machine> = living.iter().filter(is_member).collect();
+        if members.is_empty() {
+            match self.state.initial {
+                None => self.bootstrap(now, &living),
+                Some(_) => self.waits_for = Some("no member of the cluster answers".to_owned()),
             }
-        } else if !members.is_empty() {
-            // There is a cluster. A new one may only begin if all of it is gone.
-            if is_due {
-                self.ask = now + ASK_EVERY;
-                let to = members[self.rng.random_range(0..members.len())].id;
-                self.send(vec![(to, Message::Ask)]);
+        } else if now >= self.ask_at {
+            self.ask_at = now + ASK_EVERY;
+            let leader = self.leader.take();
+            let leader = members.iter().find(|member| leader.is_some() && member.node == leader);
+            let to = leader.unwrap_or(&members[self.rng.random_range(0..members.len())]);
+            if self.state.initial.is_none() {
+                // This machine may be among the initial members.
+                return self.send(vec![(to.id, Message::Ask)], None);
             }
-        } else {
-            let candidate = |machine: &&Machine| Candidate {
-                started_at: machine.started_at,
-                machine: machine.id,
-                address: machine.address.clone(),
-            };
-            let view = View {
-                candidates: living.iter().map(candidate).collect(),
-                seeds: self.seeds.iter().map(|seed| seed.machine).collect(),
-            };
-            self.waits_for = view.lacks(self.expected);
-            let outbox = self.bootstrap.tick(now, &view, self.rng.random());
-            self.send(outbox);
+            let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
+            self.outbox
+                .push((to.endpoint, Datagram::Join(JoinRequest { machine, node: self.node(), address })));
         }
     }
 
-    fn free_node(&self, machines: &[Machine]) -> u64 {
-        let taken = machines.iter().filter_map(|machine| machine.node).map(|NodeId(node)| node);
-        let initial = self.state.initial.as_ref().map_or(0, |initial| initial.members.len() as u64);
-        taken.max().unwrap_or_default().max(initial) + 1
+    fn bootstrap(&mut self, now: Duration, living: &[Machine]) {
+        let candidate = |machine: &Machine| Candidate {
+            started_at: machine.started_at,
+            machine: machine.id,
+            address: machine.address.clone(),
+        };
+        let view = View { candidates: living.iter().map(candidate).collect(), seeds: self.seeds.clone() };
+        self.waits_for = view.lacks(self.expected);
+        let outbox = self.bootstrap.tick(now, &view, self.rng.random());
+        self.send(outbox, None);
     }
 
-    /// Sends messages about the cluster, and takes over what they have brought.
-    fn send(&mut self, outbox: Outbox) {
-        self.send_or_answer(outbox, None);
-    }
-
-    /// As [`send`](Self::send). A machine that has just asked is answered where it asked from.
-    fn send_or_answer(&mut self, outbox: Outbox, asked: Option<(MachineId, SocketAddr)>) {
-        if self.state.vote != *self.bootstrap.vote() {
-            self.state.vote = self.bootstrap.vote().clone();
-        }
+    /// Takes over the vote and the decision, and sends these messages. A machine that has just `asked` is answered where it asked from.
+    fn send(&mut self, outbox: Outbox, asked: Option<(MachineId, SocketAddr)>) {
+        self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
-            self.state.initial = self.bootstrap.decided().cloned();
+            (self.state.initial, self.ask_at) = (self.bootstrap.decided().cloned(), Duration::ZERO);
             self.introduce();
         }
         let from = self.state.machine;
@@ -244,89 +234,87 @@ impl Agent {
         let node = self.node();
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster).filter(|_| node.is_some());
         self.gossip.say(|me| (me.node, me.cluster) = (node, cluster));
+        if self.initial_node().is_some() {
+            self.gossip.broadcast(); // the other machines wait for a member to ask
+        }
     }
 
     /// Keeps the addresses of the other members, for the next start.
-    fn remember_peers(&mut self) {
+    fn remember_peers(&mut self, machines: &[Machine]) {
         let Some(cluster) = self.gossip.me().cluster else { return };
-        for machine in self.gossip.machines() {
-            let Some(NodeId(node)) = machine.node.filter(|_| machine.cluster == Some(cluster)) else {
-                continue;
-            };
-            match self.state.peers.iter_mut().find(|(known, _)| *known == node) {
-                Some((_, address)) if *address != machine.address => *address = machine.address,
-                Some(_) => {}
-                None => self.state.peers.push((node, machine.address)),
+        let mut peers = BTreeMap::from_iter(std::mem::take(&mut self.state.peers));
+        for machine in machines.iter().filter(|machine| machine.cluster == Some(cluster)) {
+            let Some(NodeId(node)) = machine.node else { continue };
+            if machine.is_alive() {
+                peers.retain(|_, address| *address != machine.address);
+                peers.insert(node, machine.address.clone());
+            } else if machine.has_left {
+                peers.remove(&node);
             }
         }
+        self.state.peers = peers.into_iter().collect();
     }
 
     pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, datagram: Datagram) {
         match datagram {
             Datagram::Gossip(rumour) => self.gossip.receive(now, from, rumour),
-            Datagram::Knock { seed, peer, record } => {
-                self.gossip.meet(peer, record);
+            Datagram::Hello { at, peer, record } => {
+                self.gossip.meet(now, peer, record);
                 let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
-                self.outbox.push((from, Datagram::Here { seed, peer, record }));
+                self.outbox.push((from, Datagram::Here { at, peer, record }));
             }
-            Datagram::Here { seed, peer, record } => {
-                if let Some(seed) = self.seeds.get_mut(usize::from(seed)) {
-                    seed.machine = Some(record.machine);
-                }
-                self.gossip.meet(peer, record);
+            Datagram::Here { at, peer, record } => {
+                self.seeds.answered(at, record.machine);
+                self.gossip.meet(now, peer, record);
             }
             // Another machine may have had this address.
-            Datagram::Bootstrap { to, .. } if to != self.state.machine => {}
+            Datagram::Bootstrap { to, .. } | Datagram::Joined { machine: to, .. }
+                if to != self.state.machine => {}
             Datagram::Bootstrap { from: machine, message, .. } => {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
-                self.send_or_answer(outbox, Some((machine, from)));
+                self.send(outbox, Some((machine, from)));
             }
             Datagram::Join(request) => self.requests.push((from, request)),
-            Datagram::Joined { node, outcome } if self.state.node == Some(node) && !self.state.has_joined => {
-                match outcome {
-                    JoinOutcome::Added(peers) => {
-                        (self.state.has_joined, self.state.peers) = (true, peers);
-                        self.introduce();
-                    }
-                    JoinOutcome::Taken { free } => (self.state.node, self.ask) = (Some(free), now),
-                    JoinOutcome::NotYet(reason) => self.waits_for = Some(reason),
+            Datagram::Joined { outcome, .. } => match outcome {
+                JoinOutcome::Added { node, peers } if !self.has_place() && self.state.initial.is_some() => {
+                    (self.state.node, self.state.peers) = (Some(node), peers);
+                    self.introduce();
                 }
-            }
-            Datagram::Joined { .. } => {}
+                JoinOutcome::Added { .. } => self.waits_for = None,
+                JoinOutcome::Redirect { leader } => (self.leader, self.ask_at) = (Some(NodeId(leader)), now),
+                JoinOutcome::NotYet(reason) => self.waits_for = Some(reason),
+            },
         }
     }
 
     /// The number of this machine among the initial members, if it is one.
     fn initial_node(&self) -> Option<u64> {
-        let initial = self.state.initial.as_ref()?;
-        initial
-            .members
-            .iter()
-            .zip(1..)
-            .find_map(|((machine, _), node)| (*machine == self.state.machine).then_some(node))
+        let mut members = self.state.initial.as_ref()?.members.iter().zip(1..);
+        members.find_map(|((machine, _), node)| (*machine == self.state.machine).then_some(node))
     }
 
     /// The node of this machine, once it has a place.
     fn node(&self) -> Option<u64> {
-        self.initial_node().or_else(|| self.state.node.filter(|_| self.state.has_joined))
+        self.state.node.or_else(|| self.initial_node())
     }
 
     /// The place of this machine, once it has one.
     pub(crate) fn assignment(&self) -> Option<Assignment> {
         let (node, joins) = (self.node()?, self.initial_node().is_none());
         let initial = self.state.initial.iter().filter(|_| !joins).flat_map(|initial| &initial.members);
-        let initial: Vec<(u64, &String)> = (1..).zip(initial.map(|(_, address)| address)).collect();
+        let initial: Vec<(u64, String)> = (1..).zip(initial.map(|(_, address)| address.clone())).collect();
         let members =
             if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
-        // What was heard last counts.
-        let heard = self.state.peers.iter().map(|(node, address)| (*node, address));
-        let peers: BTreeMap<u64, &String> =
-            initial.into_iter().chain(heard).chain([(node, &self.gossip.me().address)]).collect();
-        let peers = peers.into_iter().map(|(node, address)| (NodeId(node), address.clone())).collect();
-        Some(Assignment { node: NodeId(node), members, joins, peers })
+        let living = self.gossip.machines().into_iter().filter(Machine::is_alive);
+        let living = living.filter_map(|machine| Some((machine.node?.0, machine.address)));
+        // What was heard last counts, and an address belongs to one node.
+        let mut peers = BTreeMap::new();
+        let own = (node, self.gossip.me().address.clone());
+        for (node, address) in initial.into_iter().chain(self.state.peers.clone()).chain(living).chain([own])
+        {
+            peers.retain(|_, known| *known != address);
+            peers.insert(NodeId(node), address);
+        }
+        Some(Assignment { node: NodeId(node), members, joins, peers: peers.into_iter().collect() })
     }
 }
-
-#[cfg(test)]
-#[path = "agent/tests.rs"]
-mod tests;

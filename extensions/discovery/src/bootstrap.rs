@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
+use crate::seeds::Seeds;
 
 /// A ballot of Paxos.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
@@ -60,8 +61,7 @@ pub(crate) struct Candidate {
 pub(crate) struct View {
     /// The machines that answer, this one included.
     pub(crate) candidates: Vec<Candidate>,
-    /// For each seed the machine that answers at its address.
-    pub(crate) seeds: Vec<Option<MachineId>>,
+    pub(crate) seeds: Seeds,
 }
 
 /// Unanswered messages are sent again after so long, and a ballot is given up after [`BALLOT_MAX`].
@@ -74,11 +74,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct Bootstrap {
     me: MachineId,
     expected: usize,
-    voters_max: usize,
+    /// The number of initial members.
+    voters: usize,
     vote: Vote,
     proposal: Option<Proposal>,
     /// Another machine has proposed at a higher ballot.
-    is_outdone: bool,
+    is_preempted: bool,
     /// No proposal begins before.
     pause: Duration,
     decided: Option<InitialMembers>,
@@ -102,17 +103,17 @@ impl Bootstrap {
     /// `vote` and `decided` are what the machine has saved.
     pub(crate) const fn new(
         me: MachineId,
-        (expected, voters_max): (usize, usize),
+        (expected, voters): (usize, usize),
         vote: Vote,
         decided: Option<InitialMembers>,
     ) -> Self {
         Self {
             me,
             expected,
-            voters_max,
+            voters,
             vote,
             proposal: None,
-            is_outdone: false,
+            is_preempted: false,
             pause: Duration::ZERO,
             decided,
         }
@@ -129,9 +130,9 @@ impl Bootstrap {
 
     /// Proposes, if this is the machine to do it. `draw` is a random number for a new cluster.
     pub(crate) fn tick(&mut self, now: Duration, view: &View, draw: u64) -> Outbox {
-        if self.is_outdone {
+        if self.is_preempted {
             // Two machines that propose at once do not meet again.
-            (self.is_outdone, self.pause) = (false, now + PAUSE_MAX * (draw % 100) as u32 / 100);
+            (self.is_preempted, self.pause) = (false, now + PAUSE_MAX * (draw % 100) as u32 / 100);
         }
         let oldest = view.candidates.iter().min_by_key(|candidate| (candidate.started_at, candidate.machine));
         let is_oldest = oldest.is_some_and(|oldest| oldest.machine == self.me);
@@ -144,22 +145,13 @@ impl Bootstrap {
                 proposal.resend = now + RESEND_EVERY;
                 proposal.unanswered()
             }
-            _ if !is_oldest || now < self.pause => Vec::new(),
-            _ if !is_quorum(
-                self.expected,
-                &view.seeds,
-                |machine| view.has(machine),
-                view.candidates.len(),
-            ) =>
-            {
-                Vec::new()
-            }
+            _ if !is_oldest || now < self.pause || view.lacks(self.expected).is_some() => Vec::new(),
             _ => self.propose(now, view.clone(), draw),
         }
     }
 
     fn propose(&mut self, now: Duration, view: View, draw: u64) -> Outbox {
-        let ballot = Ballot { round: self.vote.promised.round + 1, machine: self.me };
+        let ballot = Ballot { round: self.vote.promised.round.saturating_add(1), machine: self.me };
         self.vote.promised = ballot;
         let proposal = Proposal {
             ballot,
@@ -183,14 +175,10 @@ impl Bootstrap {
                 self.decided = Some(members);
                 return Vec::new();
             }
-            (Message::Decided(members), Some(decided)) => {
-                debug_assert_eq!(&members, decided, "a cluster is bootstrapped once");
-                return Vec::new();
-            }
             (Message::Prepare(_) | Message::Accept(..) | Message::Ask, Some(decided)) => {
                 Message::Decided(decided.clone())
             }
-            (Message::Ask, None) => return Vec::new(),
+            (Message::Ask, None) | (Message::Decided(_), Some(_)) => return Vec::new(),
             (Message::Prepare(ballot), None) if ballot >= self.vote.promised => {
                 self.vote.promised = ballot;
                 Message::Promise(ballot, self.vote.accepted.clone())
@@ -212,7 +200,7 @@ impl Bootstrap {
             }
             (Message::Outdated(ballot), _) => {
                 if self.proposal.as_ref().is_some_and(|proposal| proposal.ballot < ballot) {
-                    (self.proposal, self.is_outdone) = (None, true);
+                    (self.proposal, self.is_preempted) = (None, true);
                 }
                 // The next ballot is higher than any that this machine has heard of.
                 self.vote.promised.round = self.vote.promised.round.max(ballot.round);
@@ -237,7 +225,7 @@ impl Bootstrap {
         }
         let accepted = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
         let value =
-            accepted.map_or_else(|| proposal.new_members(self.voters_max, draw), |(_, value)| value.clone());
+            accepted.map_or_else(|| proposal.new_members(self.voters, draw), |(_, value)| value.clone());
         proposal.value = Some(value.clone());
         self.vote.accepted = Some((proposal.ballot, value));
         proposal.accepted.insert(self.me);
@@ -283,11 +271,11 @@ impl Proposal {
             .collect()
     }
 
-    fn new_members(&self, voters_max: usize, draw: u64) -> InitialMembers {
+    fn new_members(&self, voters: usize, draw: u64) -> InitialMembers {
         let promised = |candidate: &&Candidate| self.promises.contains_key(&candidate.machine);
         let mut candidates: Vec<&Candidate> = self.view.candidates.iter().filter(promised).collect();
         candidates.sort_by_key(|candidate| (candidate.started_at, candidate.machine));
-        let members = candidates.into_iter().take(voters_max);
+        let members = candidates.into_iter().take(voters);
         let members = members.map(|candidate| (candidate.machine, candidate.address.clone())).collect();
         InitialMembers { cluster: draw, members }
     }
@@ -300,8 +288,7 @@ impl View {
 
     /// Why no cluster can be bootstrapped yet.
     pub(crate) fn lacks(&self, expected: usize) -> Option<String> {
-        let (found, seeds) = (self.candidates.len(), self.seeds.len());
-        let answering = self.seeds.iter().flatten().filter(|machine| self.has(**machine)).count();
+        let (found, (answering, seeds)) = (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
         if found < expected {
             Some(format!("{found} of {expected} machines are there"))
         } else if answering * 2 <= seeds {
@@ -315,16 +302,10 @@ impl View {
 }
 
 /// Whether so many machines, of which `has` tells, form a quorum.
-fn is_quorum(
-    expected: usize,
-    seeds: &[Option<MachineId>],
-    has: impl Fn(MachineId) -> bool,
-    count: usize,
-) -> bool {
-    let at_seeds = seeds.iter().flatten().filter(|machine| has(**machine)).count();
-    count >= expected && at_seeds * 2 > seeds.len()
+fn is_quorum(expected: usize, seeds: &Seeds, has: impl Fn(MachineId) -> bool, count: usize) -> bool {
+    let (covered, seeds) = seeds.covered(has);
+    count >= expected && covered * 2 > seeds
 }
 
 #[cfg(test)]
-#[path = "bootstrap/tests.rs"]
 mod tests;

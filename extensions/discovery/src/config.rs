@@ -6,7 +6,7 @@ use consensus_api::options;
 use credentials::Secret;
 
 options! {
-    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters` and the secret are to be the same on each machine.
+    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters_max`, `replace_after` and the secret are to be the same on each machine.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -15,11 +15,12 @@ options! {
     /// ```
     #[derive(Clone, Debug)]
     pub struct DiscoveryConfig {
-        /// A cluster begins once so many machines are there, at one moment.
+        /// A cluster begins once so many machines are there, at one moment. It keeps as many voters, up to `voters_max`.
         expected: usize = [3] in [1 ..= 1000],
         /// The most members that vote. Further machines hold the data and stand by.
-        voters_max: usize = [7] in [1 ..= 1000],
-        /// A voter is replaced by a machine that stands by once it has been dead for so long. Not set: never.
+        voters_max: usize = [7] in [1 ..= 15],
+        /// A member that has been dead for so long is removed, and a machine that stands by takes its vote. Not set: never. Choose more
+        /// than a restart of a machine takes.
         #[doc(alias("autopilot", "dead server cleanup"))]
         replace_after: Option<Duration> = [None] in [10 s ..],
         /// The secret that the members share. It encrypts what the machines send each other. Without it, anybody who reaches the port can

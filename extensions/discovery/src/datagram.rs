@@ -1,5 +1,7 @@
 //! [`Datagram`]: what machines send each other, and [`Seal`], which keeps it from others.
 
+use std::net::SocketAddr;
+
 use chacha20poly1305::aead::{Aead as _, KeyInit as _};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use credentials::Secret;
@@ -14,14 +16,14 @@ use crate::records::Record;
 pub(crate) enum Datagram {
     Gossip(Rumour),
     /// To the address of a seed: who is there?
-    Knock {
-        seed: u16,
+    Hello {
+        at: SocketAddr,
         peer: Peer,
         record: Record,
     },
     /// The answer.
     Here {
-        seed: u16,
+        at: SocketAddr,
         peer: Peer,
         record: Record,
     },
@@ -30,11 +32,11 @@ pub(crate) enum Datagram {
         to: MachineId,
         message: bootstrap::Message,
     },
-    /// To a member: add this node.
+    /// To the leader: add this machine.
     Join(JoinRequest),
     /// The answer.
     Joined {
-        node: u64,
+        machine: MachineId,
         outcome: JoinOutcome,
     },
 }
@@ -43,16 +45,17 @@ pub(crate) enum Datagram {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     pub(crate) machine: MachineId,
-    pub(crate) node: u64,
+    /// The node whose data it has, if it was a member before. Otherwise the leader chooses one.
+    pub(crate) node: Option<u64>,
     pub(crate) address: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum JoinOutcome {
-    /// It is one. These are the members and their addresses.
-    Added(Vec<(u64, String)>),
-    /// Another machine has this node. This one is free.
-    Taken { free: u64 },
+    /// It is a member, as this node. `peers` are all members and their addresses.
+    Added { node: u64, peers: Vec<(u64, String)> },
+    /// Only the leader adds machines, so that no two get the same node. This node leads.
+    Redirect { leader: u64 },
     /// It has to wait, for this reason.
     NotYet(String),
 }
@@ -95,7 +98,8 @@ mod tests {
     #[test]
     fn a_datagram_opens_with_the_same_name_and_secret_only() {
         let secret = Secret::new([7; 32]).unwrap();
-        let datagram = Datagram::Joined { node: 4, outcome: JoinOutcome::Taken { free: 5 } };
+        let datagram =
+            Datagram::Joined { machine: MachineId(4), outcome: JoinOutcome::Redirect { leader: 5 } };
         let seal = Seal::new("orders", Some(&secret));
         let closed = seal.close(&datagram).unwrap();
         assert_eq!(seal.open(&closed), Some(datagram.clone()));

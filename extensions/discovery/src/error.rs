@@ -1,8 +1,9 @@
 //! [`DiscoveryError`].
 
-use std::fmt;
+use std::path::Path;
+use std::{fmt, io};
 
-use consensus_api::{OptionError, TransportError};
+use consensus_api::{AddressError, OptionError, TransportError};
 use thiserror::Error;
 
 /// Why a machine cannot take part in discovery, and what to do about it.
@@ -10,10 +11,22 @@ use thiserror::Error;
 #[error("{0}")]
 pub struct DiscoveryError(pub(crate) String);
 
+impl DiscoveryError {
+    pub(crate) fn of_file(path: &Path, error: &io::Error) -> Self {
+        Self(format!("{}: {error}; check the folder, its permissions and the free space", path.display()))
+    }
+}
+
 /// A `main` that returns an error prints it with `Debug`.
 impl fmt::Debug for DiscoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+impl From<AddressError> for DiscoveryError {
+    fn from(error: AddressError) -> Self {
+        Self(error.to_string())
     }
 }
 

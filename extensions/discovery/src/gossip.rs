@@ -2,8 +2,8 @@
 //! Dissemination".
 //!
 //! Who lives is decided by SWIM, in the crate `foca`: each machine asks another one after the other, and lets others ask if it gets no
-//! answer. Records travel beside that: two machines compare their [`VersionVector`]s, and send what the other lacks. A machine sends as
-//! much however many others there are.
+//! answer. Records travel beside that: two machines compare a digest of their [`VersionVector`]s, then the vectors, and send what the
+//! other lacks. While nothing changes, a machine sends as much however many others there are.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Machine, MachineId};
-use crate::records::{Record, Records};
+use crate::records::{MACHINES_MAX, Record, Records};
 use crate::version_vector::VersionVector;
 
 /// A machine as SWIM knows it.
@@ -27,17 +27,24 @@ use crate::version_vector::VersionVector;
 pub(crate) struct Peer {
     machine: MachineId,
     /// Counts its starts, and how often others took it for dead.
-    life: (u64, u32),
+    incarnation: (u64, u32),
     endpoint: SocketAddr,
+}
+
+impl Peer {
+    /// A machine as it was at its start.
+    const fn of(record: &Record) -> Self {
+        Self { machine: record.machine, incarnation: (record.version.start, 0), endpoint: record.endpoint }
+    }
 }
 
 impl foca::Identity for Peer {
     type Addr = MachineId;
 
-    /// Who was taken for dead comes back at once.
+    /// A machine that was taken for dead comes back at once.
     fn renew(&self) -> Option<Self> {
-        let (start, returns) = self.life;
-        Some(Self { life: (start, returns.wrapping_add(1)), ..self.clone() })
+        let (start, returns) = self.incarnation;
+        Some(Self { incarnation: (start, returns.wrapping_add(1)), ..self.clone() })
     }
 
     fn addr(&self) -> MachineId {
@@ -45,7 +52,7 @@ impl foca::Identity for Peer {
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.life > adversary.life
+        self.incarnation > adversary.incarnation
     }
 }
 
@@ -54,6 +61,8 @@ impl foca::Identity for Peer {
 pub(crate) enum Rumour {
     /// Of SWIM, in its own form.
     Swim(Vec<u8>),
+    /// A digest of what the sender would spread. If the other side has another one, it answers with its versions.
+    Digest(u32),
     /// What the sender knows. The other side sends what it lacks, and asks in the same way unless it is asked to answer only.
     Versions {
         versions: VersionVector,
@@ -67,10 +76,19 @@ pub(crate) enum Rumour {
 /// How often a machine asks another one whether it lives, and how long it waits for a direct answer.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
-/// A machine that answers nobody counts as dead after so long. Seven others and it itself can clear it up meanwhile.
+/// A machine that has not answered a probe has so long to refute the suspicion.
 const SILENT_MAX: Duration = Duration::from_millis(1800);
 /// How often a machine compares what it knows with another one.
 const EXCHANGE_EVERY: Duration = Duration::from_millis(200);
+/// Records that travel in one datagram, and in one exchange. The others follow with the next one.
+const RECORDS_MAX: usize = 8;
+const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
+/// With each exchange a machine announces itself to so many of which it has only heard.
+const ANNOUNCED_MAX: usize = 3;
+/// That a machine has left is spread for so long after it has fallen silent.
+const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
+/// A machine that has been silent for so long is forgotten.
+pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 /// Fits into a packet of any network.
 const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
 
@@ -82,6 +100,8 @@ pub(crate) struct Gossip {
     records: Records,
     /// Since when nothing was heard of some machines.
     silent: BTreeMap<MachineId, Duration>,
+    /// It has logged that another process runs with its data.
+    has_twin: bool,
     exchange: Duration,
     rng: StdRng,
     now: Duration,
@@ -112,8 +132,7 @@ fn config() -> Config {
 impl Gossip {
     pub(crate) fn new(me: Record, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let peer = Peer { machine: me.machine, life: (me.version.start, 0), endpoint: me.endpoint };
-        let swim = Foca::new(peer, config(), StdRng::seed_from_u64(rng.random()), PostcardCodec);
+        let swim = Foca::new(Peer::of(&me), config(), StdRng::seed_from_u64(rng.random()), PostcardCodec);
         let mut records = Records::default();
         records.take(me.clone());
         Self {
@@ -123,6 +142,7 @@ impl Gossip {
             me,
             records,
             silent: BTreeMap::new(),
+            has_twin: false,
             exchange: Duration::ZERO,
             rng,
             now: Duration::ZERO,
@@ -145,7 +165,7 @@ impl Gossip {
         let before = self.me.clone();
         change(&mut self.me);
         if self.me != before {
-            self.me.version.change += 1;
+            self.me.version.change = self.me.version.change.saturating_add(1);
             self.records.take(self.me.clone());
         }
     }
@@ -156,7 +176,8 @@ impl Gossip {
     }
 
     /// Introduces this machine to one that was found at a seed.
-    pub(crate) fn meet(&mut self, peer: Peer, record: Record) {
+    pub(crate) fn meet(&mut self, now: Duration, peer: Peer, record: Record) {
+        self.now = now;
         self.take(vec![record]);
         if !self.lives(peer.machine) && peer.machine != self.me.machine {
             self.of_swim(|swim, runtime| swim.announce(peer, runtime));
@@ -176,13 +197,54 @@ impl Gossip {
         }
         if now >= self.exchange {
             self.exchange = now + EXCHANGE_EVERY;
+            self.look_after_the_silent();
             let others: Vec<SocketAddr> =
                 self.swim.iter_members().map(|member| member.id().endpoint).collect();
             if !others.is_empty() {
                 let with = others[self.rng.random_range(0..others.len())];
-                self.outbox.push((with, self.versions(false)));
+                self.outbox.push((with, Rumour::Digest(self.digest())));
             }
         }
+    }
+
+    /// Forgets machines that are long gone or whose address another one has, and announces this one to those that it has just heard of.
+    fn look_after_the_silent(&mut self) {
+        let now = self.now;
+        let is_succeeded = |machine| {
+            let address = self.records.get(machine).map(|record| &record.address);
+            self.records
+                .iter()
+                .any(|it| Some(&it.address) == address && !self.silent.contains_key(&it.machine))
+        };
+        let is_gone = |machine: &MachineId| match self.silence(*machine) {
+            silence if silence < SILENT_MAX => false,
+            silence => silence >= FORGET_AFTER || is_succeeded(*machine),
+        };
+        for machine in self.silent.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+            self.silent.remove(&machine);
+            self.records.forget(machine);
+        }
+        let unmet = self.silent.iter().filter(|(_, since)| now < **since + SILENT_MAX);
+        let unmet = unmet.filter_map(|(machine, _)| self.records.get(*machine)).map(Peer::of);
+        let mut unmet: Vec<Peer> = unmet.collect();
+        for _ in 0..ANNOUNCED_MAX.min(unmet.len()) {
+            let peer = unmet.swap_remove(self.rng.random_range(0..unmet.len()));
+            self.of_swim(|swim, runtime| swim.announce(peer, runtime));
+        }
+    }
+
+    fn silence(&self, machine: MachineId) -> Duration {
+        self.silent.get(&machine).map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
+    }
+
+    /// Records of the dead are not passed on, or a machine that has forgotten one would learn it again.
+    fn spreads(&self, record: &Record) -> bool {
+        self.silence(record.machine) < if record.has_left { LEFT_SPREAD_MAX } else { SILENT_MAX }
+    }
+
+    fn digest(&self) -> u32 {
+        let spread = self.records.iter().filter(|record| self.spreads(record));
+        spread.map(|record| (record.machine, record.version)).collect::<VersionVector>().digest()
     }
 
     fn versions(&self, is_answer: bool) -> Rumour {
@@ -192,7 +254,10 @@ impl Gossip {
     pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, rumour: Rumour) {
         self.now = now;
         match rumour {
-            Rumour::Swim(bytes) => self.of_swim(|swim, runtime| swim.handle_data(&bytes, runtime)),
+            Rumour::Swim(bytes) => {
+                self.of_swim(|swim, runtime| swim.handle_data(&bytes, runtime));
+                self.tell_if_dead(from);
+            }
             Rumour::TakenForDead(peer) => {
                 if *self.peer() == peer
                     && let Some(renewed) = foca::Identity::renew(&peer)
@@ -200,14 +265,16 @@ impl Gossip {
                     self.of_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
+            Rumour::Digest(digest) => {
+                if digest != self.digest() {
+                    self.outbox.push((from, self.versions(false)));
+                }
+            }
             Rumour::Versions { versions, is_answer } => {
-                if let Some(dead) = self.dead_at(from) {
-                    self.outbox.push((from, Rumour::TakenForDead(dead)));
-                }
-                let newer = self.records.newer_than(&versions);
-                if !newer.is_empty() {
-                    self.outbox.push((from, Rumour::Records(newer)));
-                }
+                let newer = self.records.newer_than(&versions).filter(|record| self.spreads(record));
+                let newer: Vec<Record> = newer.take(EXCHANGED_MAX).cloned().collect();
+                self.outbox
+                    .extend(newer.chunks(RECORDS_MAX).map(|some| (from, Rumour::Records(some.to_vec()))));
                 let lacks_nothing = matches!(
                     self.records.versions().partial_cmp(&versions),
                     Some(Ordering::Equal | Ordering::Greater)
@@ -224,24 +291,27 @@ impl Gossip {
         for record in records {
             if record.machine == self.me.machine {
                 // An earlier start of this machine, or a copy of its data that runs elsewhere.
-                if record.version > self.me.version {
+                if record.version > self.me.version && !std::mem::replace(&mut self.has_twin, true) {
                     tracing::warn!(
                         "another process runs with the data of this machine, at {}: stop one",
                         record.address
                     );
                 }
-            } else if record.address == self.me.address && record.started_at >= self.me.started_at {
-                // This machine listens there, so the other one does not, whatever their clocks say.
-                let later = record.started_at.saturating_add(1);
-                self.say(|me| me.started_at = later);
             } else {
                 let machine = record.machine;
-                if self.records.get(machine).is_none() && !self.lives(machine) {
-                    self.silent.insert(machine, self.now); // until it is met
+                let is_unmet = self.records.get(machine).is_none() && !self.lives(machine);
+                if self.records.take(record) && is_unmet {
+                    self.fell_silent(machine, self.now);
                 }
-                self.records.take(record);
             }
         }
+    }
+
+    fn fell_silent(&mut self, machine: MachineId, since: Duration) {
+        if self.silent.len() >= 2 * MACHINES_MAX {
+            self.silent.retain(|machine, _| self.records.get(*machine).is_some());
+        }
+        self.silent.entry(machine).or_insert(since);
     }
 
     /// Calls SWIM, and keeps what it wants to have done.
@@ -266,7 +336,7 @@ impl Gossip {
         while let Some(notice) = runtime.to_notify() {
             match notice {
                 foca::OwnedNotification::MemberDown(peer) => {
-                    self.silent.insert(peer.machine, self.now.saturating_sub(SILENT_MAX));
+                    self.fell_silent(peer.machine, self.now.saturating_sub(SILENT_MAX));
                 }
                 foca::OwnedNotification::MemberUp(peer) => {
                     self.silent.remove(&peer.machine);
@@ -276,17 +346,19 @@ impl Gossip {
         }
     }
 
-    /// Tells the others that this machine leaves on purpose.
-    pub(crate) fn leave(&mut self) {
-        self.of_swim(|swim, runtime| swim.leave_cluster(runtime));
+    /// Sends this machine's record to all others at once, because its process may end before an exchange.
+    pub(crate) fn broadcast(&mut self) {
+        let others = self.swim.iter_members().map(|member| member.id().endpoint);
+        self.outbox.extend(others.map(|to| (to, Rumour::Records(vec![self.me.clone()]))));
     }
 
-    /// The machine that has sent from there, if it counts as dead.
-    fn dead_at(&self, endpoint: SocketAddr) -> Option<Peer> {
-        let known = self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
-        // Others may have been there before it.
-        let newest = known.max_by_key(|member| (member.state() != State::Down, member.id().life))?;
-        (newest.state() == State::Down).then(|| newest.id().clone())
+    /// A machine that counts as dead has sent from there. SWIM ignores it until it takes a new incarnation, so it has to learn that.
+    fn tell_if_dead(&mut self, endpoint: SocketAddr) {
+        let known = || self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
+        // Other machines may have been there before it. It knows which one it is.
+        if known().all(|member| member.state() == State::Down) {
+            self.outbox.extend(known().map(|member| (endpoint, Rumour::TakenForDead(member.id().clone()))));
+        }
     }
 
     fn lives(&self, machine: MachineId) -> bool {
@@ -298,14 +370,25 @@ impl Gossip {
         std::mem::take(&mut self.outbox)
     }
 
+    fn suspicion(&self, of: &Record) -> Option<Duration> {
+        Some(self.silence(of.machine)).filter(|silence| *silence >= SILENT_MAX && !of.has_left)
+    }
+
+    /// The machines that are suspected.
+    #[cfg(test)]
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = MachineId> {
+        let silent = self.silent.keys().filter_map(|machine| self.records.get(*machine));
+        silent.filter(|record| self.suspicion(record).is_some()).map(|record| record.machine)
+    }
+
     /// All machines that were heard of, this one included.
     pub(crate) fn machines(&self) -> Vec<Machine> {
-        let silence = |machine| self.silent.get(&machine).map(|since| self.now.saturating_sub(*since));
         let machine = |record: &Record| Machine {
             id: record.machine,
             address: record.address.clone(),
             node: record.node.map(Into::into),
-            suspected_for: silence(record.machine).filter(|silence| *silence >= SILENT_MAX),
+            suspected_for: self.suspicion(record),
+            has_left: record.has_left,
             endpoint: record.endpoint,
             started_at: record.started_at,
             cluster: record.cluster,

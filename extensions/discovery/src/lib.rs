@@ -27,12 +27,13 @@
 //!
 //! * **A cluster begins once**, when as many machines as expected are there. They vote on its initial members, as in Paxos; two halves that
 //!   cannot see each other never begin two.
-//! * **Later machines join** as learners, and stand by.
+//! * **Later machines join** as learners. The leader promotes them where voters are missing, and the others stand by.
 //! * **Gossip is a hint.** It tells who is where, and who is silent. Only the log decides who is a member, so wrong rumours may delay, and
 //!   lose nothing.
 //!
 //! `docs/discovery.md` shows it on three machines and on Kubernetes.
 
+mod addresses;
 mod agent;
 mod assignment;
 mod autopilot;
@@ -40,10 +41,13 @@ mod bootstrap;
 mod config;
 mod datagram;
 mod discovery;
+mod driver;
 mod error;
+mod gauges;
 mod gossip;
 mod machine;
 mod records;
+mod seeds;
 mod state_file;
 mod version_vector;
 
@@ -53,3 +57,6 @@ pub use credentials::Secret;
 pub use discovery::Discovery;
 pub use error::DiscoveryError;
 pub use machine::{Machine, MachineId};
+
+#[cfg(test)]
+mod tests;

@@ -33,12 +33,21 @@ pub struct Machine {
     pub address: String,
     /// Its node, once it has one.
     pub node: Option<NodeId>,
-    /// How long it has been silent, if that is longer than usual: it is suspected to be dead, and more so with time.
+    /// How long it has been silent, once it has answered no machine and refuted nothing for two seconds. The suspicion grows with this time.
     pub suspected_for: Option<Duration>,
+    /// It has left the cluster on purpose, so its silence is not suspicious.
+    pub has_left: bool,
     /// Where it receives gossip.
     pub(crate) endpoint: SocketAddr,
     /// When it started, in ms since 1970 by its own clock.
     pub(crate) started_at: u64,
     /// The cluster that it belongs to.
     pub(crate) cluster: Option<u64>,
+}
+
+impl Machine {
+    /// Whether it is neither suspected nor has left.
+    pub const fn is_alive(&self) -> bool {
+        self.suspected_for.is_none() && !self.has_left
+    }
 }

@@ -1,7 +1,7 @@
 //! [`StateFile`]: keeps what a machine must not forget about its cluster, in the file `discovery` beside the log.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,8 @@ pub(crate) struct State {
     pub(crate) vote: Vote,
     /// The cluster, once the machine knows it.
     pub(crate) initial: Option<InitialMembers>,
-    /// The node that it has asked to be, if it is no initial member.
+    /// The node as which the cluster has added it, if it is no initial member.
     pub(crate) node: Option<u64>,
-    /// The cluster has added that node.
-    pub(crate) has_joined: bool,
     /// Where the members were when this machine last heard of them.
     pub(crate) peers: Vec<(u64, String)>,
 }
@@ -38,15 +36,18 @@ impl StateFile {
     /// Opens the file in this folder, which is created. `None` if the machine has no state yet.
     pub(crate) fn open(folder: &Path) -> Result<(Self, Option<State>), DiscoveryError> {
         let path = folder.join(NAME);
-        let failed =
-            |error| DiscoveryError(format!("{}: {error}; correct the folder or its rights", path.display()));
+        let failed = |error| DiscoveryError::of_file(&path, &error);
         fs::create_dir_all(folder).map_err(failed)?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damaged(&path)))?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
         Ok((Self(path), state))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
     }
 
     /// Returns once the state is on disk.
@@ -59,7 +60,11 @@ impl StateFile {
         file.write_all(&body)?;
         file.sync_all()?;
         fs::rename(&new, &self.0)?;
-        self.0.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+        match self.0.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
+            // Some file systems cannot sync a folder.
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+            synced => synced,
+        }
     }
 }
 
@@ -96,6 +101,14 @@ mod tests {
             flipped[at] ^= 1;
             assert_eq!(decode(&flipped), None, "byte {at}");
             assert_eq!(decode(&whole[..at]), None, "{at} bytes");
+        }
+        // Damage that the checksum does not show.
+        for at in HEAD.len() + 4..whole.len() {
+            for byte in 0..=u8::MAX {
+                let mut body = whole[HEAD.len() + 4..].to_vec();
+                body[at - HEAD.len() - 4] = byte;
+                let _ = decode(&[HEAD, &crc32c::crc32c(&body).to_le_bytes()[..], &body].concat());
+            }
         }
         fs::write(folder.join(NAME), &whole[1..]).unwrap();
         assert!(StateFile::open(&folder).unwrap_err().to_string().contains("is damaged"));

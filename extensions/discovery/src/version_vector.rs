@@ -23,6 +23,12 @@ impl VersionVector {
         self.0.get(&machine).copied().unwrap_or_default()
     }
 
+    /// A checksum: two machines that have the same one need not compare their vectors.
+    pub(crate) fn digest(&self) -> u32 {
+        let words = self.0.iter().flat_map(|(machine, version)| [machine.0, version.start, version.change]);
+        words.fold(0, |digest, word| crc32c::crc32c_append(digest, &word.to_le_bytes()))
+    }
+
     /// Whether it has a newer version than the other of any machine.
     fn exceeds(&self, other: &Self) -> bool {
         self.0.iter().any(|(machine, version)| *version > other.get(*machine))

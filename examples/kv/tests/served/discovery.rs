@@ -9,17 +9,24 @@ use quorate::{DefaultEngine, Engine};
 use tempfile::TempDir;
 
 use crate::processes::{Ending, command, connect, kv, wait_for};
+use crate::status_page::get_at;
 use tests::ports::free_ports;
 
 struct Machines {
     folder: TempDir,
     clients: [u16; 4],
+    pages: [u16; 4],
     peers: [u16; 5],
 }
 
 impl Machines {
     fn new() -> Self {
-        Self { folder: TempDir::new().unwrap(), clients: free_ports(), peers: free_ports() }
+        Self {
+            folder: TempDir::new().unwrap(),
+            clients: free_ports(),
+            pages: free_ports(),
+            peers: free_ports(),
+        }
     }
 
     /// Starts a machine, whose node listens at one of the ports.
@@ -29,7 +36,7 @@ impl Machines {
         let mut command = kv();
         command.args(["node", "--engine", DefaultEngine::NAME.0, "--seeds", &seeds, "--expect", "3"]);
         command.args(["--replace-after", "10", "--listen", &address(self.clients[at])]);
-        command.args(["--peer-listen", &address(self.peers[peer])]);
+        command.args(["--peer-listen", &address(self.peers[peer]), "--http", &address(self.pages[at])]);
         command.arg("--data").arg(self.folder.path().join(at.to_string()));
         Ending(command.stdout(Stdio::null()).spawn().unwrap())
     }
@@ -72,11 +79,16 @@ fn they_form_a_cluster_follow_a_move_and_replace_the_dead() {
 
     drop(third);
     let (dead, since) = (format!("127.0.0.1:{}", machines.peers[2]), Instant::now());
+    wait_for("the suspicion among the metrics", || {
+        get_at(machines.pages[1], "/metrics", "")?.contains("state=\"suspected\"} 1").then_some(())
+    });
     wait_for("the dead one to be replaced", || {
         write();
         let members = machines.members(1)?;
         (!members.contains(&dead) && !members.contains("learner")).then_some(())
     });
     println!("replaced after {:?}", since.elapsed());
-    assert_eq!(machines.ask::<usize>(3, &["DBSIZE"]), Some(acknowledged));
+    assert_eq!(wait_for("a read", || machines.ask::<usize>(3, &["DBSIZE"])), acknowledged);
+    let notes = [0, 1].map(|at| get_at(machines.pages[at], "/status.json", "").unwrap()).concat();
+    assert!(notes.contains("is suspected to be dead") && notes.contains("has been dead for"), "{notes}");
 }

@@ -17,7 +17,12 @@ fn get(cluster: &Cluster, id: u64, path: &str) -> Option<String> {
 }
 
 fn get_with(cluster: &Cluster, id: u64, path: &str, header: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", cluster.session_port(id))).ok()?;
+    get_at(cluster.session_port(id), path, header)
+}
+
+/// What the status page at this port answers.
+pub(crate) fn get_at(port: u16, path: &str, header: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n").as_bytes()).ok()?;
     let mut answer = String::new();

@@ -1,66 +1,105 @@
 //! What the autopilot does, and what it leaves alone.
 
 use super::*;
+use crate::machine::MachineId;
 
 const AFTER: Duration = Duration::from_secs(60);
-const DUTIES: Duties = Duties { voters: 3, replace_after: Some(AFTER) };
+const POLICY: Policy = Policy { voters: 3, replace_after: Some(AFTER) };
 
-fn member(node: u64, is_voter: bool) -> Member {
-    let address = format!("10.0.0.{node}:7000");
-    Member {
+fn address(host: u64) -> String {
+    format!("10.0.0.{host}:7000")
+}
+
+fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
+    let (id, endpoint) = (MachineId(node), ([10, 0, 0, 1], 1).into());
+    let (address, node) = (address(host), Some(NodeId(node)));
+    Machine { id, address, node, suspected_for, has_left: false, endpoint, started_at: 0, cluster: None }
+}
+
+/// The nodes 1 to 3 vote, and 4 stands by. Some are disconnected.
+fn members(disconnected: &[u64]) -> Vec<Member> {
+    let member = |node| Member {
         node: NodeId(node),
-        is_voter,
-        found_at: Some(address.clone()),
-        address,
-        dead_for: None,
-        is_connected: true,
+        is_voter: node <= 3,
+        address: address(node),
+        has_store: true,
+        is_connected: !disconnected.contains(&node),
         is_caught_up: true,
+    };
+    (1..=4).map(member).collect()
+}
+
+/// An autopilot that has seen the same for so long.
+fn watched(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
+    let mut autopilot = Autopilot::new(policy);
+    for second in 0..=time.as_secs() {
+        autopilot.observe(Duration::from_secs(second), members.to_vec(), machines.to_vec());
     }
+    autopilot
 }
 
-fn dead(node: u64, dead_for: Duration) -> Member {
-    Member { found_at: None, dead_for: Some(dead_for), is_connected: false, ..member(node, true) }
-}
-
-fn step(members: &[Member], duties: Duties) -> Option<Step> {
-    next_step(members, duties).map(|(step, _)| step)
+fn step(members: &[Member], machines: &[Machine]) -> Option<Step> {
+    watched(AFTER, POLICY, members, machines).next_step().map(|(step, _)| step)
 }
 
 #[test]
-fn nothing_is_done_while_all_is_well() {
-    let members = [member(1, true), member(2, true), member(3, true), member(4, false)];
-    assert_eq!(step(&members, DUTIES), None);
-}
-
-#[test]
-fn a_member_that_is_found_elsewhere_is_followed_there() {
-    let mut members = [member(1, true), member(2, true), member(3, true)];
-    members[1].found_at = Some("10.0.0.9:7000".to_owned());
-    assert_eq!(step(&members, DUTIES), None, "it is connected, so the rumour is out of date");
-    members[1].is_connected = false;
-    let moved = Step::Move { node: NodeId(2), address: "10.0.0.9:7000".to_owned() };
-    assert_eq!(step(&members, DUTIES), Some(moved));
+fn members_that_are_out_of_reach_are_looked_for_where_gossip_has_found_them() {
+    let machines =
+        [machine(1, 7, None), machine(2, 8, None), machine(3, 9, Some(AFTER)), machine(5, 5, None)];
+    let autopilot = watched(Duration::ZERO, POLICY, &members(&[2, 3]), &machines);
+    assert!(autopilot.hints().eq([(NodeId(2), &*address(8))]));
 }
 
 #[test]
 fn a_dead_voter_is_replaced_if_that_is_asked_for_and_a_majority_lives() {
-    let members = [member(1, true), member(2, true), dead(3, AFTER), member(4, false)];
-    assert_eq!(step(&members, DUTIES), Some(Step::Replace { dead: NodeId(3), by: NodeId(4) }));
-    assert_eq!(step(&members, Duties { replace_after: None, ..DUTIES }), None);
-    let lately = [member(1, true), member(2, true), dead(3, AFTER / 2), member(4, false)];
-    assert_eq!(step(&lately, DUTIES), None);
-    let two = [member(1, true), dead(2, AFTER), dead(3, AFTER), member(4, false)];
-    assert_eq!(step(&two, DUTIES), None, "the majority looks dead: perhaps this machine is cut off");
-    let mut talks = members.clone();
-    talks[2].is_connected = true;
-    assert_eq!(step(&talks, DUTIES), None, "gossip is wrong about it");
-    let mut lags = members;
+    let (dead, replaced) = ([machine(3, 3, Some(AFTER))], Step::Replace { dead: NodeId(3), by: NodeId(4) });
+    assert_eq!(step(&members(&[3]), &dead), Some(replaced.clone()));
+    assert_eq!(step(&members(&[3]), &[]), Some(replaced), "gossip has forgotten it");
+    let never = Policy { replace_after: None, ..POLICY };
+    assert_eq!(watched(AFTER, never, &members(&[3]), &dead).next_step(), None);
+    assert_eq!(watched(AFTER / 2, POLICY, &members(&[3]), &dead).next_step(), None, "gossip exaggerates");
+    assert_eq!(step(&members(&[3]), &[machine(3, 3, Some(AFTER / 2))]), None);
+    assert_eq!(step(&members(&[3]), &[machine(3, 3, None)]), None, "other machines hear it");
+    assert_eq!(step(&members(&[]), &dead), None, "gossip is wrong about it");
+    assert_eq!(step(&members(&[2, 3]), &dead), None, "the majority looks dead");
+    let mut lags = members(&[3]);
     lags[3].is_caught_up = false;
-    assert_eq!(step(&lags, DUTIES), None, "nobody can take its place yet");
+    assert_eq!(step(&lags, &dead), None, "no learner can take its place yet");
+    assert_eq!(step(&members(&[4]), &[]), Some(Step::Remove { dead: NodeId(4) }));
 }
 
 #[test]
-fn a_learner_is_promoted_where_a_voter_is_missing() {
-    let members = [member(1, true), member(2, true), member(4, false)];
-    assert_eq!(step(&members, DUTIES), Some(Step::Promote { node: NodeId(4) }));
+fn a_leader_that_was_paused_begins_to_count_again() {
+    let mut autopilot = watched(Duration::ZERO, POLICY, &members(&[3]), &[]);
+    autopilot.observe(2 * AFTER, members(&[3]), Vec::new());
+    assert_eq!(autopilot.next_step(), None);
+}
+
+#[test]
+fn a_step_that_failed_holds_up_no_other() {
+    let mut members = members(&[]);
+    members[2].is_voter = false;
+    let mut autopilot = watched(Duration::ZERO, POLICY, &members, &[]);
+    let [first, second] = [3, 4].map(|node| Step::Promote { node: NodeId(node) });
+    autopilot.failed(Duration::ZERO, first.clone());
+    assert_eq!(autopilot.next_step().unwrap().0, second);
+    autopilot.observe(BACKOFF, members, Vec::new());
+    assert_eq!(autopilot.next_step().unwrap().0, first);
+}
+
+#[test]
+fn a_new_machine_gets_one_node_and_displaces_no_member_that_lives() {
+    let request = |host| JoinRequest { machine: MachineId(99), node: None, address: address(host) };
+    let admit = |members: &[Member], host| {
+        watched(AFTER, POLICY, members, &[machine(5, 5, None)]).admit(&request(host))
+    };
+    let added = Step::Add { node: NodeId(6), address: address(9) };
+    assert!(matches!(admit(&members(&[]), 9), Admission::After(step, _) if step == added));
+    let mut unanswered = members(&[4]);
+    unanswered[3].has_store = false;
+    assert_eq!(admit(&unanswered, 4), Admission::Member(NodeId(4)));
+    assert!(
+        matches!(admit(&members(&[]), 3), Admission::Wait(reason) if reason.contains("address of node 3"))
+    );
+    assert!(matches!(admit(&members(&[3]), 3), Admission::After(Step::Remove { dead: NodeId(3) }, _)));
 }

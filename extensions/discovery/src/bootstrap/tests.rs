@@ -21,12 +21,11 @@ struct Simulation {
     now: Duration,
 }
 
-const VOTERS_MAX: usize = 5;
 const STEP: Duration = Duration::from_millis(10);
 
 impl Simulation {
     fn new(seed: u64, machines: usize, expected: usize) -> Self {
-        let new = |machine| Bootstrap::new(MachineId(machine), (expected, VOTERS_MAX), Vote::default(), None);
+        let new = |machine| Bootstrap::new(MachineId(machine), (expected, expected), Vote::default(), None);
         let mut rng = StdRng::seed_from_u64(seed);
         let machines = (0..machines as u64).map(|at| Simulated {
             bootstrap: new(at),
@@ -46,14 +45,14 @@ impl Simulation {
             address: format!("m{machine}:1"),
         };
         let candidates = seen.iter().map(candidate).collect();
-        let seeds = seeds.iter().map(|seed| seen.contains(seed).then_some(MachineId(*seed))).collect();
-        View { candidates, seeds }
+        let names: Vec<&[u64]> = seeds.chunks(1).collect();
+        View { candidates, seeds: crate::seeds::tests::seeds(&names, |machine| seen.contains(&machine)) }
     }
 
     fn restart(&mut self, at: usize) {
         let (vote, decided) = self.machines[at].saved.clone();
         self.machines[at].bootstrap =
-            Bootstrap::new(MachineId(at as u64), (self.expected, VOTERS_MAX), vote, decided);
+            Bootstrap::new(MachineId(at as u64), (self.expected, self.expected), vote, decided);
     }
 
     fn post(&mut self, from: usize, outbox: Outbox, loss: f64) {
@@ -123,7 +122,7 @@ fn one_cluster_begins_whatever_the_network_does() {
         simulation.run(Duration::from_secs(12), &seeds, |_| 0, 0.0);
         let clusters = simulation.clusters();
         assert_eq!(clusters.len(), 1, "seed {seed}");
-        assert!(clusters[0].members.len() >= expected.min(VOTERS_MAX), "seed {seed}");
+        assert_eq!(clusters[0].members.len(), expected, "seed {seed}");
     }
 }
 

@@ -1,0 +1,80 @@
+//! One machine, as a process. An order names an event, and the answer says when it happened.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use benches::sink::Sink;
+use benches::{Failure, process};
+use quorate::{FileLog, FileLogConfig, Node, Raft, Secret, Tcp};
+use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::now;
+
+pub(crate) const FOUND: &str = "found";
+pub(crate) const PLACED: &str = "placed";
+pub(crate) const READ: &str = "read";
+pub(crate) const CALM: &str = "calm";
+pub(crate) const SUSPECTED: &str = "suspected";
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// When each event happened.
+type Events = watch::Sender<BTreeMap<&'static str, f64>>;
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
+    let [expected, own, public, seeds, data] = arguments else { return Err("five arguments".into()) };
+    let (expected, public, secret) =
+        (expected.parse()?, format!("127.0.0.1:{public}"), Secret::new([7; 32])?);
+    let config = DiscoveryConfig::default().expected(expected).secret(Some(secret.clone()));
+    let config = config.advertised(Some(public.clone()));
+    let discovery = config.start("bench", [seeds], format!("127.0.0.1:{own}"), data).await?;
+    let events = Events::default();
+    let happened = |event| events.send_modify(|events| events.extend([(event, now())]));
+    let all_alive = |machines: &[Machine]| machines.iter().filter(|it| it.is_alive()).count() == expected;
+    let found = async {
+        until(&discovery, all_alive).await;
+        happened(FOUND);
+        Ok(())
+    };
+    let serve = async {
+        let place = discovery.assignment().await?;
+        happened(PLACED);
+        let builder = Node::builder("bench", place.node, place.members, Sink::default())
+            .engine::<Raft>()
+            .storage(FileLog::open_with_config(data, FileLogConfig::default().segment_bytes(1 << 20))?)
+            .transport(Tcp::listen(&public).await?.with_peers(place.node, place.peers).with_secret(secret));
+        let node = if place.joins { builder.join() } else { builder }.start()?;
+        discovery.follow(&node).await;
+        while node.read(|_| ()).await.is_err() {
+            sleep(Duration::from_millis(20)).await;
+        }
+        happened(READ);
+        let _ = events.subscribe().wait_for(|events| events.contains_key(CALM)).await;
+        until(&discovery, |machines| !all_alive(machines)).await;
+        happened(SUSPECTED);
+        Ok::<_, Failure>(node)
+    };
+    let answer = async {
+        let mut orders = process::orders();
+        while let Some(event) = orders.recv().await {
+            if event == CALM {
+                timeout(PATIENCE, until(&discovery, all_alive)).await?;
+                happened(CALM);
+            }
+            let mut events = events.subscribe();
+            let events = timeout(PATIENCE, events.wait_for(|events| events.contains_key(&*event))).await;
+            process::answer(events.map_err(|_| format!("never {event}"))??[&*event]);
+        }
+        Err::<(), Failure>("the benchmark has ended".into())
+    };
+    tokio::try_join!(found, serve, answer).map(drop)
+}
+
+async fn until(discovery: &Discovery, is_so: impl Fn(&[Machine]) -> bool) {
+    while !is_so(&discovery.machines()) {
+        sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -1,0 +1,87 @@
+//! How long real processes take to find each other over UDP, and to suspect one that was killed, while one datagram in ten is lost.
+//!
+//! `cargo bench -p quorate-discovery` starts 3, 5 and 50 machines in a random order, each with a node, TCP and files. `-- --machines 5
+//! --rounds 1` makes it shorter.
+
+mod machine;
+mod relay;
+
+use std::thread::sleep;
+use std::time::{Duration, SystemTime};
+
+use benches::Failure;
+use benches::median::median;
+use benches::process::{self, Process, number};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use tests::ports::free_ports;
+
+use relay::{Ports, Relay};
+
+fn main() -> Result<(), Failure> {
+    if let Some(arguments) = process::arguments() {
+        return machine::run(&arguments);
+    }
+    let (only, rounds) = (number("--machines", 0)? as usize, number("--rounds", 5)?);
+    println!("Seconds after the last start, and after the kill: median (longest) of {rounds} rounds\n");
+    println!(
+        "| machines | each has found all | each has a place | each has read | one suspects | all suspect |"
+    );
+    println!("|---|---|---|---|---|---|");
+    for machines in if only == 0 { vec![3, 5, 50] } else { vec![only] } {
+        let rounds = (0..rounds).map(|seed| round(machines, seed)).collect::<Result<Vec<_>, _>>()?;
+        let cell = |column: usize| {
+            let seconds: Vec<f64> = rounds.iter().map(|round| round[column]).collect();
+            format!("{:.1} ({:.1})", median(&seconds), seconds.iter().copied().fold(0.0, f64::max))
+        };
+        println!("| {machines} | {} |", [0, 1, 2, 3, 4].map(cell).join(" | "));
+    }
+    Ok(())
+}
+
+/// Seconds since 1970, which all processes of a machine agree on.
+fn now() -> f64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
+}
+
+/// The columns of the table.
+fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
+    let (folder, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
+    let mut ports: Vec<Ports> =
+        (0..machines).map(|_| free_ports()).map(|[own, public]| Ports { own, public }).collect();
+    let _relay = Relay::start(&ports, seed)?;
+    let seeds: Vec<String> = ports.iter().take(3).map(|it| format!("127.0.0.1:{}", it.public)).collect();
+    ports.shuffle(&mut rng);
+    let (mut processes, mut started) = (Vec::new(), 0.0);
+    for Ports { own, public } in ports {
+        sleep(Duration::from_millis(rng.random_range(0..4000) / machines as u64));
+        let data = folder.path().join(own.to_string()).display().to_string();
+        started = now();
+        processes.push(Process::start([
+            machines.to_string(),
+            own.to_string(),
+            public.to_string(),
+            seeds.join(","),
+            data,
+        ])?);
+    }
+    // When it happened at the first and at the last machine.
+    let when = |processes: &mut Vec<Process>, event: &str| {
+        let times = processes.iter_mut().map(|process| Ok(process.ask(event)?.parse()?));
+        let times = times.collect::<Result<Vec<f64>, Failure>>()?;
+        Ok::<_, Failure>([f64::min, f64::max].map(|extreme| times.iter().copied().fold(times[0], extreme)))
+    };
+    let [_, found] = when(&mut processes, machine::FOUND)?;
+    let [_, placed] = when(&mut processes, machine::PLACED)?;
+    let [_, read] = when(&mut processes, machine::READ)?;
+    // The machines agree that all are alive, so that what they suspect next is the kill.
+    when(&mut processes, machine::CALM)?;
+    let killed = now();
+    drop(processes.swap_remove(rng.random_range(0..machines)));
+    let [first, last] = when(&mut processes, machine::SUSPECTED)?;
+    if first < killed {
+        return Err("a machine was suspected before it was killed".into());
+    }
+    Ok([found - started, placed - started, read - started, first - killed, last - killed])
+}

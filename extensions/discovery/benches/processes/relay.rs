@@ -1,0 +1,49 @@
+//! [`Relay`]: carries the datagrams between the machines, and loses one in ten.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use benches::Failure;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::net::UdpSocket;
+use tokio::runtime::{Builder, Runtime};
+
+const LOSS: f64 = 0.1;
+
+/// Where a machine receives datagrams, and where the others send them: the relay is there.
+#[derive(Clone, Copy)]
+pub(crate) struct Ports {
+    pub(crate) own: u16,
+    pub(crate) public: u16,
+}
+
+/// It ends when it is dropped.
+pub(crate) struct Relay {
+    _runtime: Runtime,
+}
+
+impl Relay {
+    pub(crate) fn start(machines: &[Ports], seed: u64) -> Result<Self, Failure> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_io().build()?;
+        let bind = |it: &Ports| Ok((it.own, runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?));
+        let sockets = Arc::new(machines.iter().map(bind).collect::<Result<BTreeMap<_, _>, Failure>>()?);
+        for (at, machine) in (0..).zip(machines) {
+            runtime.spawn(carry_to(machine.own, sockets.clone(), StdRng::seed_from_u64(seed << 16 | at)));
+        }
+        Ok(Self { _runtime: runtime })
+    }
+}
+
+/// Each datagram leaves from the public port of its sender, so that the answer comes through the relay, too.
+async fn carry_to(own: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        if let Ok((len, from)) = sockets[&own].recv_from(&mut buffer).await
+            && let Some(sender) = sockets.get(&from.port())
+            && !rng.random_bool(LOSS)
+        {
+            let _ = sender.send_to(&buffer[..len], ("127.0.0.1", own)).await;
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Names and addresses: where the seeds are, and where the other machines reach this one.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use consensus_api::Address;
+use tokio::net::{UdpSocket, lookup_host};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use crate::driver::Command;
+use crate::error::DiscoveryError;
+
+/// The name of a seed is resolved again after so long.
+const RESOLVE_EVERY: Duration = Duration::from_secs(2);
+/// A machine that must find out its own address waits so long for a name to be known.
+const NAMES_MAX: Duration = Duration::from_secs(60);
+const NAMES_PAUSE: Duration = Duration::from_millis(200);
+
+/// The seeds in one form, each once. An item may be a list with commas, as it comes from an environment variable.
+pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<String>, DiscoveryError> {
+    let mut seeds = Vec::new();
+    for list in given {
+        for seed in list.as_ref().split(',').map(str::trim).filter(|seed| !seed.is_empty()) {
+            seeds.push(Address::to_dial(seed)?.to_string());
+        }
+    }
+    seeds.sort();
+    seeds.dedup();
+    if seeds.is_empty() {
+        return Err(DiscoveryError(
+            "no seeds are given; name the addresses of some machines of the cluster".into(),
+        ));
+    }
+    Ok(seeds)
+}
+
+/// Where others reach a socket that is bound here, as an IP address and as they are to write it.
+pub(crate) async fn reached_at(
+    local: SocketAddr,
+    advertised: Option<&str>,
+    seeds: &[String],
+) -> Result<(SocketAddr, String), DiscoveryError> {
+    let advertised = advertised.map(Address::to_dial).transpose()?.map(|address| address.to_string());
+    let deadline = Instant::now() + NAMES_MAX;
+    loop {
+        let endpoint = match &advertised {
+            Some(address) => resolve(address, local).await.first().copied(),
+            None if !local.ip().is_unspecified() => Some(local),
+            None => ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, local.port())),
+        };
+        if let Some(endpoint) = endpoint {
+            return Ok((endpoint, advertised.unwrap_or_else(|| Address::from(endpoint).to_string())));
+        }
+        if Instant::now() > deadline {
+            return Err(DiscoveryError(match advertised {
+                Some(address) => {
+                    format!("the name in {address} is unknown; advertise an address that is known")
+                }
+                None => format!(
+                    "cannot tell at which address the others reach this machine, because it has no route to any seed ({}); correct the \
+                     seeds, or advertise an address",
+                    seeds.join(", ")
+                ),
+            }));
+        }
+        sleep(NAMES_PAUSE).await;
+    }
+}
+
+/// The address of this machine on the way to a seed. Nothing is sent.
+async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
+    let mut found = Vec::new();
+    for seed in seeds {
+        for seed in resolve(seed, local).await {
+            let socket = UdpSocket::bind((local.ip(), 0)).await.ok()?;
+            found.extend(socket.connect(seed).await.and_then(|()| socket.local_addr()).map(|own| own.ip()));
+        }
+    }
+    // A machine's own name may stand for a loopback address, at which no other machine reaches it.
+    found.into_iter().map(|ip| ip.to_canonical()).min_by_key(IpAddr::is_loopback)
+}
+
+/// The addresses behind `host:port` that a socket at `local` can send to. A name may stand for one machine in both families, which must not
+/// count twice.
+async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
+    let mut found: Vec<SocketAddr> = lookup_host(address).await.into_iter().flatten().collect();
+    // A socket at `[::]` also sends over IPv4.
+    if local.is_ipv4() || found.iter().any(SocketAddr::is_ipv6) {
+        found.retain(|it| it.is_ipv4() == local.is_ipv4());
+    }
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// Tells the driver the addresses of a seed, whenever they have changed.
+pub(crate) async fn follow_seed(
+    seed: usize,
+    name: String,
+    local: SocketAddr,
+    commands: mpsc::Sender<Command>,
+) {
+    let mut known = Vec::new();
+    loop {
+        let addresses = resolve(&name, local).await;
+        if !addresses.is_empty() && addresses != known {
+            known.clone_from(&addresses);
+            if commands.send(Command::Seed { seed, addresses }).await.is_err() {
+                return;
+            }
+        }
+        sleep(if known.is_empty() { RESOLVE_EVERY / 4 } else { RESOLVE_EVERY }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_are_taken_as_people_write_them() {
+        assert_eq!(seeds([" b:7000, a:7000,", "tcp://a:7000"]).unwrap(), ["a:7000", "b:7000"]);
+        assert!(seeds([" "]).unwrap_err().to_string().contains("no seeds"));
+        assert!(seeds(["10.0.0.1"]).unwrap_err().to_string().contains("port"));
+    }
+
+    #[tokio::test]
+    async fn a_machine_that_listens_everywhere_is_reached_where_it_reaches_the_seeds() {
+        let reached = reached_at(([0; 4], 7001).into(), None, &["localhost:7000".to_owned()]).await;
+        assert_eq!(reached.unwrap().1, "127.0.0.1:7001");
+    }
+}

@@ -1,0 +1,197 @@
+//! [`Task`]: runs the [`Autopilot`] beside a node, and takes its steps.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use consensus_api::{Error, Index, Membership, MembershipError, NodeId, Reach, Role, StateMachine};
+use node::{Node, Status};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::{Admission, Autopilot, Member, Policy, PresenceTracker, Step};
+use crate::datagram::{JoinOutcome, JoinRequest};
+use crate::driver::Command;
+use crate::machine::Machine;
+
+/// How often the task looks at its node and at the machines.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// After a longer time between two looks, the autopilot begins to count again.
+pub(crate) const UNWATCHED_MAX: Duration = Duration::from_secs(3);
+/// A learner has caught up if it lacks no more entries than this.
+const LAG_MAX: u64 = 1000;
+/// A member that is suspected gets a note at once, and another one after each of these times.
+const NOTE_AFTER: [Duration; 4] =
+    [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(600)];
+
+pub(crate) struct Task<S: StateMachine> {
+    node: Node<S>,
+    machines: watch::Receiver<Vec<Machine>>,
+    commands: mpsc::Sender<Command>,
+    autopilot: Autopilot,
+    presence: PresenceTracker,
+    /// For each member that is suspected, how many notes it has got.
+    notes: BTreeMap<NodeId, usize>,
+    began: Instant,
+}
+
+impl<S: StateMachine> Task<S> {
+    pub(crate) fn new(
+        node: Node<S>,
+        machines: watch::Receiver<Vec<Machine>>,
+        commands: mpsc::Sender<Command>,
+        policy: Policy,
+    ) -> Self {
+        let (autopilot, presence) = (Autopilot::new(policy), PresenceTracker::new(policy.replace_after));
+        Self { node, machines, commands, autopilot, presence, notes: BTreeMap::new(), began: Instant::now() }
+    }
+
+    /// Runs until the node stops, or discovery ends. It takes one step at a time.
+    pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+        let mut look = interval(LOOK_EVERY);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let command = tokio::select! {
+                request = requests.recv() => {
+                    let Some((to, request)) = request else { return };
+                    Command::Answer { to, machine: request.machine, outcome: self.admit(&request).await }
+                }
+                _ = look.tick() => {
+                    let Some(command) = self.look().await else { return };
+                    command
+                }
+            };
+            if self.commands.send(command).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Passes on hints, notes suspicions, and takes a step if the node leads. `None` once the node has stopped.
+    async fn look(&mut self) -> Option<Command> {
+        let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
+        let is_led =
+            status.role != Role::Candidate && status.leader.is_some_and(|it| is_connected(&status, it));
+        let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), is_led);
+        self.observe(&status, &status.membership);
+        self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
+        self.note_suspicions(&status.membership);
+        if status.role == Role::Leader
+            && !status.membership.is_joint()
+            && let Some((step, reason)) = self.autopilot.next_step()
+        {
+            let _ = self.take(step, &reason).await; // a failure is noted
+        }
+        Some(Command::Presence(presence))
+    }
+
+    fn observe(&mut self, status: &Status, members: &Membership) {
+        let member = |node: NodeId| {
+            let progress = status.peers.iter().find(|progress| progress.peer == node);
+            let matched = progress.filter(|it| !it.needs_snapshot).map_or(Index::ZERO, |it| it.matched);
+            Member {
+                node,
+                is_voter: members.is_voter(node),
+                address: members.address(node).unwrap_or_default().to_owned(),
+                has_store: members.store(node).is_some(),
+                is_connected: is_connected(status, node),
+                is_caught_up: matched > Index::ZERO && status.commit.0.saturating_sub(matched.0) <= LAG_MAX,
+            }
+        };
+        let machines = self.machines.borrow().clone();
+        self.autopilot.observe(self.began.elapsed(), members.members().map(member).collect(), machines);
+    }
+
+    /// Adds a note when a member is suspected, as the suspicion grows, and when the member answers again.
+    fn note_suspicions(&mut self, members: &Membership) {
+        self.notes.retain(|node, _| members.contains(*node));
+        for machine in self.machines.borrow().iter() {
+            let Some(node) = machine.node.filter(|node| members.contains(*node)) else { continue };
+            let Some(silence) = machine.suspected_for else {
+                if machine.is_alive() && self.notes.remove(&node).is_some() {
+                    self.node.note(format!("node {node} answers gossip again"));
+                }
+                continue;
+            };
+            let due = NOTE_AFTER.iter().filter(|after| silence >= **after).count();
+            if self.notes.insert(node, due) != Some(due) {
+                let (address, seconds) = (&machine.address, silence.as_secs_f64());
+                self.node.note(format!(
+                    "node {node} at {address} is suspected to be dead: silent for {seconds:.0} s"
+                ));
+            }
+        }
+    }
+
+    async fn admit(&mut self, request: &JoinRequest) -> JoinOutcome {
+        loop {
+            let status = self.node.status();
+            match (status.role, status.leader) {
+                (Role::Leader, _) => {}
+                (Role::Peer, _) => {
+                    let engine = status.engine;
+                    return JoinOutcome::NotYet(format!(
+                        "the members of the engine {engine} are fixed; stop this machine"
+                    ));
+                }
+                (_, Some(leader)) if leader != status.node => {
+                    return JoinOutcome::Redirect { leader: leader.0 };
+                }
+                _ => return JoinOutcome::NotYet("the cluster has no leader".to_owned()),
+            }
+            // The status may not show the last change yet.
+            let members = match self.node.members().await {
+                Ok(members) => members,
+                Err(error) => return JoinOutcome::NotYet(error.to_string()),
+            };
+            self.observe(&status, &members);
+            match self.autopilot.admit(request) {
+                Admission::Member(NodeId(node)) => {
+                    let peers =
+                        members.members().filter_map(|it| Some((it.0, members.address(it)?.to_owned())));
+                    return JoinOutcome::Added { node, peers: peers.collect() };
+                }
+                Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
+                Admission::After(step, reason) => {
+                    if let Err(error) = self.take(step, &reason).await {
+                        return JoinOutcome::NotYet(error.to_string());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn take(&mut self, step: Step, reason: &str) -> Result<(), Error> {
+        self.node.note(format!("the autopilot {step}: {reason}"));
+        let taken = self.change(&step).await;
+        if let Err(error) = &taken {
+            self.node.note(format!("the autopilot failed, and tries again: {error}"));
+            self.autopilot.failed(self.began.elapsed(), step);
+        }
+        taken
+    }
+
+    async fn change(&self, step: &Step) -> Result<(), Error> {
+        match step {
+            Step::Add { node, address } => self.node.add_learner(*node, address).await,
+            Step::Promote { node } => self.node.promote(*node).await,
+            Step::Remove { dead } => self.node.remove(*dead).await,
+            Step::Replace { dead, by } => {
+                let replaced = replaced(&self.node.members().await?, *dead, *by);
+                let replaced = replaced.map_err(|error| Error::Refused { reason: error.to_string() })?;
+                self.node.change_membership(replaced).await
+            }
+        }
+    }
+}
+
+fn is_connected(status: &Status, node: NodeId) -> bool {
+    node == status.node || status.connections.iter().any(|it| it.peer == node && it.reach == Reach::Open)
+}
+
+/// The members once a learner has taken the place of a voter.
+fn replaced(members: &Membership, dead: NodeId, by: NodeId) -> Result<Membership, MembershipError> {
+    let voters = members.voters().iter().map(|voter| if *voter == dead { by } else { *voter });
+    let learners = members.learners().iter().copied().filter(|learner| *learner != by);
+    Ok(Membership::new(voters, [], learners)?.with_member_info_of(members))
+}

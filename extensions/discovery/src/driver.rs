@@ -1,0 +1,205 @@
+//! [`Driver`]: the [`Agent`] with a socket, a file and a clock.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::agent::Agent;
+use crate::assignment::Assignment;
+use crate::autopilot::Presence;
+use crate::datagram::{BYTES_MAX, JoinOutcome, JoinRequest, Seal};
+use crate::error::DiscoveryError;
+use crate::machine::{Machine, MachineId};
+use crate::state_file::{State, StateFile};
+
+/// What the other tasks tell the driver.
+#[derive(Debug)]
+pub(crate) enum Command {
+    /// The name of a seed was resolved.
+    Seed {
+        seed: usize,
+        addresses: Vec<SocketAddr>,
+    },
+    /// A node runs here, and takes requests of machines that want to join.
+    Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
+    /// The node's answer to such a request.
+    Answer {
+        to: SocketAddr,
+        machine: MachineId,
+        outcome: JoinOutcome,
+    },
+    Presence(Presence),
+    /// The node has removed itself. The driver answers once it has told the other machines.
+    Leave(oneshot::Sender<()>),
+    /// Asks for the place of this machine, with the addresses that are known by now.
+    Assignment(oneshot::Sender<Option<Assignment>>),
+}
+
+/// Whether the machine has a place, or why it will never get one.
+pub(crate) type Placed = Result<bool, DiscoveryError>;
+
+/// What a machine still waits for is logged again after so long, and a state that could not be saved is saved again.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
+/// What is known of the machines is published at most so often.
+const PUBLISH_EVERY: Duration = Duration::from_millis(50);
+
+pub(crate) struct Driver {
+    agent: Agent,
+    socket: UdpSocket,
+    seal: Seal,
+    file: Arc<StateFile>,
+    saved: State,
+    /// When saving last failed.
+    unsaved_at: Option<Instant>,
+    pub(crate) placed: watch::Sender<Placed>,
+    pub(crate) machines: watch::Sender<Vec<Machine>>,
+    /// The node that runs here.
+    member: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
+    has_left: bool,
+    /// Where the last datagram came from that could not be opened.
+    stranger: Option<SocketAddr>,
+    began: Instant,
+}
+
+impl Driver {
+    /// The agent's state is in the file already.
+    pub(crate) fn new(agent: Agent, socket: UdpSocket, seal: Seal, file: StateFile) -> Self {
+        Self {
+            saved: agent.state().clone(),
+            placed: watch::Sender::new(Ok(agent.has_place())),
+            machines: watch::Sender::new(agent.gossip().machines()),
+            agent,
+            socket,
+            seal,
+            file: Arc::new(file),
+            unsaved_at: None,
+            member: None,
+            has_left: false,
+            stranger: None,
+            began: Instant::now(),
+        }
+    }
+
+    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>, cluster: String) {
+        let mut buffer = vec![0; BYTES_MAX];
+        let (mut logged, mut published) = (self.began, self.began);
+        loop {
+            if let Err(error) = self.save().await {
+                self.placed.send_modify(|placed| *placed = Err(error));
+                return;
+            }
+            self.send().await;
+            if published.elapsed() >= PUBLISH_EVERY {
+                published = Instant::now();
+                self.machines.send_replace(self.agent.gossip().machines());
+                #[cfg(feature = "metrics")]
+                crate::gauges::record(&cluster, &self.machines.borrow());
+            }
+            if logged.elapsed() >= REPEAT_AFTER {
+                logged = Instant::now();
+                self.log_troubles(&cluster);
+            }
+            tokio::select! {
+                received = self.socket.recv_from(&mut buffer) => match received {
+                    Ok((len, from)) => self.receive(from, &buffer[..len]),
+                    // An earlier datagram was refused somewhere.
+                    Err(_) => sleep(Duration::from_millis(1)).await,
+                },
+                () = sleep_until(self.began + self.agent.wakes_at()) => self.agent.advance(self.began.elapsed()),
+                command = commands.recv() => match command {
+                    Some(command) => self.execute(command).await,
+                    None => return,
+                },
+            }
+        }
+    }
+
+    fn receive(&mut self, from: SocketAddr, sealed: &[u8]) {
+        // A socket at `[::]` shows IPv4 addresses in another form.
+        let from = if from.ip().to_canonical().is_ipv4() {
+            (from.ip().to_canonical(), from.port()).into()
+        } else {
+            from
+        };
+        match self.seal.open(sealed) {
+            Some(datagram) => self.agent.receive(self.began.elapsed(), from, datagram),
+            None => self.stranger = Some(from),
+        }
+    }
+
+    async fn execute(&mut self, command: Command) {
+        match command {
+            Command::Seed { seed, addresses } => self.agent.resolve_seed(seed, addresses),
+            Command::Follow(member) => self.member = Some(member),
+            Command::Answer { to, machine, outcome } => self.agent.answer(to, machine, outcome),
+            Command::Presence(_) if self.has_left => {}
+            Command::Presence(presence) => self.agent.set_presence(presence),
+            Command::Leave(done) => {
+                self.has_left = true;
+                self.agent.set_presence(Presence::Left);
+                self.send().await;
+                let _ = done.send(());
+            }
+            Command::Assignment(answer) => drop(answer.send(self.agent.assignment())),
+        }
+    }
+
+    fn log_troubles(&mut self, cluster: &str) {
+        if let Some(reason) = self.agent.waits_for() {
+            tracing::warn!("this machine waits for a place in cluster {cluster}: {reason}");
+        }
+        if let Some(from) = self.stranger.take() {
+            tracing::warn!(
+                "gossip from {from} is refused: give that machine the cluster name {cluster} and the same secret, or other seeds"
+            );
+        }
+    }
+
+    /// Saves the state if it has changed. Votes and the place must be on disk before they are used. Later changes are only addresses, so a
+    /// machine that has a place goes on without them, such as on a full disk.
+    async fn save(&mut self) -> Result<(), DiscoveryError> {
+        if *self.agent.state() == self.saved || self.unsaved_at.is_some_and(|at| at.elapsed() < REPEAT_AFTER)
+        {
+            return Ok(());
+        }
+        let (file, state) = (self.file.clone(), self.agent.state().clone());
+        let saved = spawn_blocking(move || file.save(&state)).await;
+        match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
+            Ok(()) => {
+                (self.saved, self.unsaved_at) = (self.agent.state().clone(), None);
+                self.placed.send_modify(|placed| *placed = Ok(self.agent.has_place()));
+            }
+            Err(error) => {
+                let error = DiscoveryError::of_file(self.file.path(), &error);
+                if *self.placed.borrow() != Ok(true) {
+                    return Err(error);
+                }
+                if self.unsaved_at.replace(Instant::now()).is_none() {
+                    tracing::warn!("the addresses of the members are not saved: {error}");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self) {
+        for (from, request) in self.agent.take_requests() {
+            let machine = request.machine;
+            if self.member.as_ref().is_none_or(|member| member.try_send((from, request)).is_err()) {
+                let reason = "the member that was asked is not ready".to_owned();
+                self.agent.answer(from, machine, JoinOutcome::NotYet(reason));
+            }
+        }
+        for (to, datagram) in self.agent.take_outbox() {
+            if let Some(sealed) = self.seal.close(&datagram) {
+                // Whatever is lost is sent again.
+                let _ = self.socket.send_to(&sealed, to).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What gossip says of the machines, as metrics.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use crate::machine::Machine;
+
+/// A metric with one label besides `cluster`.
+struct Gauge {
+    name: &'static str,
+    help: &'static str,
+    label: &'static str,
+    samples: Vec<(String, f64)>,
+}
+
+fn gauges(machines: &[Machine]) -> [Gauge; 2] {
+    let count = |state: &str, is_in: fn(&Machine) -> bool| {
+        (
+            state.to_owned(),
+            machines.iter().filter(|machine| is_in(machine)).map(|_| 1.0).fold(0.0, |a, b| a + b),
+        )
+    };
+    let suspicion =
+        |it: &Machine| Some((it.node?.to_string(), it.suspected_for.unwrap_or_default().as_secs_f64()));
+    [
+        Gauge {
+            name: "quorate_discovery_machines",
+            help: "Machines that gossip knows, by their state.",
+            label: "state",
+            samples: vec![
+                count("alive", Machine::is_alive),
+                count("suspected", |machine| machine.suspected_for.is_some()),
+                count("left", |machine| machine.has_left),
+            ],
+        },
+        Gauge {
+            name: "quorate_discovery_suspected_seconds",
+            help: "How long the machine of this node has been silent, if it is suspected; else 0.",
+            label: "peer",
+            // Two machines may have been one node, and a series may occur once.
+            samples: Vec::from_iter(machines.iter().filter_map(suspicion).collect::<BTreeMap<_, _>>()),
+        },
+    ]
+}
+
+/// In Prometheus' text format.
+pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
+    let cluster = cluster.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let mut text = String::new();
+    for Gauge { name, help, label, samples } in gauges(machines) {
+        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
+        for (of, value) in samples {
+            let _ = writeln!(text, "{name}{{cluster=\"{cluster}\",{label}=\"{of}\"}} {value}");
+        }
+    }
+    text
+}
+
+/// For the exporter that the service has installed.
+#[cfg(feature = "metrics")]
+pub(crate) fn record(cluster: &str, machines: &[Machine]) {
+    for Gauge { name, help, label, samples } in gauges(machines) {
+        metrics::describe_gauge!(name, help);
+        for (of, value) in samples {
+            metrics::gauge!(name, "cluster" => cluster.to_owned(), label => of).set(value);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! [`Seeds`]: the addresses that every machine is given, and which machine answers at each.
+
+use std::net::SocketAddr;
+
+use crate::machine::MachineId;
+
+/// For each seed the addresses behind its name, and who answers there.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Seeds(Vec<Vec<(SocketAddr, Option<MachineId>)>>);
+
+impl Seeds {
+    /// So many seeds, whose names are not resolved yet.
+    pub(crate) fn new(count: usize) -> Self {
+        Self(vec![Vec::new(); count])
+    }
+
+    /// The name of a seed was resolved.
+    pub(crate) fn resolve(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
+        let Some(known) = self.0.get_mut(seed) else { return };
+        let with_machine = |address| known.iter().copied().find(|(known, _)| *known == address);
+        *known =
+            addresses.into_iter().map(|address| with_machine(address).unwrap_or((address, None))).collect();
+    }
+
+    /// A machine has answered at this address.
+    pub(crate) fn answered(&mut self, at: SocketAddr, machine: MachineId) {
+        let there = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
+        there.for_each(|(_, found)| *found = Some(machine));
+    }
+
+    /// Forgets the machines that are not alive, and returns the addresses at which none is known.
+    pub(crate) fn vacant(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
+        self.0.iter_mut().flatten().for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
+        self.0
+            .iter()
+            .flatten()
+            .filter(|(_, machine)| machine.is_none())
+            .map(|(address, _)| *address)
+            .collect()
+    }
+
+    /// How many seeds a set of machines covers, and how many there are. It covers a name with several addresses if it is at most of
+    /// them. So two sets that each cover a majority of the seeds share a machine.
+    pub(crate) fn covered(&self, has: impl Fn(MachineId) -> bool) -> (usize, usize) {
+        let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
+            seed.iter().filter(|(_, machine)| machine.is_some_and(&has)).count() * 2 > seed.len()
+        };
+        (self.0.iter().filter(is_covered).count(), self.0.len())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    fn address(machine: u64) -> SocketAddr {
+        ([10, 0, 0, machine as u8], 7000).into()
+    }
+
+    /// Seeds with these machines behind their names, of which some have answered.
+    pub(crate) fn seeds(names: &[&[u64]], has_answered: impl Fn(u64) -> bool) -> Seeds {
+        let mut seeds = Seeds::new(names.len());
+        for (seed, machines) in names.iter().enumerate() {
+            seeds.resolve(seed, machines.iter().copied().map(address).collect());
+        }
+        for machine in names.concat().into_iter().filter(|machine| has_answered(*machine)) {
+            seeds.answered(address(machine), MachineId(machine));
+        }
+        seeds
+    }
+
+    #[test]
+    fn a_name_for_many_machines_is_covered_by_one_half_at_most() {
+        let all = seeds(&[&[1, 2, 3, 4, 5, 6]], |_| true);
+        assert_eq!(all.covered(|machine| machine.0 <= 3), (0, 1));
+        assert_eq!(all.covered(|machine| machine.0 <= 4), (1, 1));
+    }
+
+    #[test]
+    fn an_address_is_asked_again_once_its_machine_is_silent_or_its_name_has_moved() {
+        let mut seeds = seeds(&[&[1], &[2], &[3]], |machine| machine != 3);
+        assert_eq!(seeds.vacant(|_| true), [address(3)]);
+        seeds.resolve(0, vec![address(1)]);
+        seeds.resolve(1, vec![address(9)]);
+        assert_eq!(seeds.vacant(|_| true), [address(9), address(3)]);
+        assert_eq!(seeds.vacant(|_| false).len(), 3);
+    }
+}

@@ -1,0 +1,134 @@
+//! Gossip that lies about everything, beside real nodes: nothing acknowledged is lost, no two replicas differ, and no two members lead in
+//! one term.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::{ApplyContext, FileLog, FileLogConfig, Node, NodeId, Raft, Role, StateMachine, Tcp};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::autopilot::Policy;
+use crate::autopilot::task::Task;
+use crate::datagram::JoinRequest;
+use crate::machine::{Machine, MachineId};
+
+/// All commands, in their order.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct History(Vec<u64>);
+
+impl StateMachine for History {
+    type Command = u64;
+    type Response = usize;
+
+    fn apply(&mut self, _: ApplyContext, command: u64) -> usize {
+        self.0.push(command);
+        self.0.len() - 1
+    }
+
+    quorate::snapshot_with_serde!(nonblocking);
+}
+
+/// The nodes 1 to 3 are the initial members.
+async fn start(id: u64, addresses: &[String], folder: &Path) -> Node<History> {
+    let peers: Vec<(u64, String)> = (1..=4).zip(addresses.iter().cloned()).collect();
+    let log = FileLog::open_with_config(
+        folder.join(id.to_string()),
+        FileLogConfig::default().segment_bytes(1 << 20),
+    );
+    let builder =
+        Node::builder("lies", id, if id <= 3 { vec![1, 2, 3] } else { vec![id] }, History::default());
+    let builder =
+        builder.engine::<Raft>().storage(log.unwrap()).transport(Tcp::bind(id, &peers).await.unwrap());
+    if id <= 3 { builder } else { builder.join() }.start().unwrap()
+}
+
+/// Any machines, nodes and states, at any of these addresses.
+pub(super) fn lie(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
+    let count = rng.random_range(0..8);
+    let mut machine = |_| Machine {
+        id: MachineId(rng.random_range(0..5)),
+        address: addresses[rng.random_range(0..addresses.len())].clone(),
+        node: rng.random_bool(0.9).then(|| NodeId(rng.random_range(1..6))),
+        suspected_for: rng.random_bool(0.5).then_some(Duration::from_secs(9999)),
+        has_left: rng.random_bool(0.1),
+        endpoint: ([127, 0, 0, 1], 9).into(),
+        started_at: 0,
+        cluster: Some(rng.random_range(0..2)),
+    };
+    (0..count).map(&mut machine).collect()
+}
+
+/// The history that a voter has once the cluster serves again.
+async fn read(nodes: &[Node<History>]) -> Vec<u64> {
+    for node in nodes.iter().cycle() {
+        if let Ok(history) = node.read(|history| history.0.clone()).await {
+            return history;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    unreachable!()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
+    let addresses = tests::ports::free_ports::<6>().map(|port| format!("127.0.0.1:{port}"));
+    // No node is at the last two.
+    let _held = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
+    let (folder, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    for id in 1..=4 {
+        nodes.push(start(id, &addresses, folder.path()).await);
+    }
+    while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
+    let ((rumours, heard), (commands, mut commanded)) = (watch::channel(Vec::new()), mpsc::channel(8));
+    tokio::spawn(async move { while commanded.recv().await.is_some() {} });
+    let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)) };
+    let follow = |node: &Node<History>| {
+        let (requests, requested) = mpsc::channel(8);
+        tokio::spawn(Task::new(node.of_any_engine(), heard.clone(), commands.clone(), policy).run(requested));
+        requests
+    };
+    let mut requests: Vec<_> = nodes.iter().map(follow).collect();
+
+    let mut rng = StdRng::seed_from_u64(3);
+    let (mut acknowledged, mut leaders) = (Vec::new(), BTreeMap::new());
+    for round in 0..150 {
+        rumours.send_replace(lie(&mut rng, &addresses));
+        let (node, address) = (rng.random_bool(0.5).then(|| rng.random_range(1..6)), rng.random_range(0..6));
+        let request = JoinRequest { machine: MachineId(9), node, address: addresses[address].clone() };
+        let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
+        // One is away for a while, so that rumours about it have something to build on.
+        let away = round / 50;
+        if round % 50 == 10 {
+            nodes[away].shutdown().await;
+        } else if round % 50 == 45 {
+            nodes[away] = start(away as u64 + 1, &addresses, folder.path()).await;
+            requests[away] = follow(&nodes[away]);
+        }
+        let write = nodes[rng.random_range(0..4)].propose(round as u64);
+        if let Ok(Ok(at)) = timeout(Duration::from_millis(100), write).await {
+            acknowledged.push((at, round as u64));
+        }
+        for status in
+            nodes.iter().map(Node::status).filter(|it| it.role == Role::Leader && it.stopped.is_none())
+        {
+            assert_eq!(*leaders.entry(status.generation.round).or_insert(status.node), status.node);
+        }
+        sleep(Duration::from_millis(40)).await;
+    }
+    rumours.send_replace(Vec::new());
+    let history = timeout(Duration::from_secs(90), read(&nodes)).await.expect("the members work on");
+    assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
+    for node in &nodes {
+        let level = quorate::ReadLevel::AtLeast(quorate::Index::ZERO);
+        let Ok(own) = node.read_at(level, |history| history.0.clone()).await else { continue };
+        assert!(own.iter().zip(&history).all(|(own, agreed)| own == agreed), "a fork: {own:?}, {history:?}");
+    }
+    let notes: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
+    assert!(notes.iter().any(|note| note.contains("suspected")), "no node has heard the lies");
+}

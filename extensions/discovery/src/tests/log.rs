@@ -1,0 +1,257 @@
+//! [`Log`]: a model of what the nodes of the simulated machines agree on. It takes the autopilot's steps, and checks each against what
+//! really happened.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use consensus_api::NodeId;
+use rand::RngExt as _;
+
+use crate::autopilot::task::LOOK_EVERY;
+use crate::autopilot::{Admission, Member, Step};
+use crate::bootstrap::InitialMembers;
+use crate::datagram::{JoinOutcome, JoinRequest};
+use crate::machine::MachineId;
+use crate::tests::lies::lie;
+use crate::tests::network::{DRIFT, Network, Process, endpoint};
+
+/// A new learner has caught up after so long.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) is_voter: bool,
+    pub(super) address: String,
+    /// The machine whose node has run first as this member, and since when.
+    store: Option<(MachineId, Duration)>,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Log {
+    initial: Option<InitialMembers>,
+    pub(super) members: BTreeMap<u64, Entry>,
+    /// The address of the leader.
+    leader: Option<usize>,
+    /// When the machine at an address was last connected to a node.
+    connected_at: BTreeMap<(MachineId, u64), Duration>,
+    /// The share of its looks at which the autopilot is told lies about the machines.
+    pub(super) lies: f64,
+    /// The addresses of machines whose node is about to learn of its removal.
+    pub(super) told: BTreeSet<usize>,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Log {
+    fn is_member(&self, process: &Process) -> bool {
+        let entry = process.node().and_then(|node| self.members.get(&node));
+        entry
+            .is_some_and(|entry| entry.store.is_some_and(|(store, _)| store == process.agent.state().machine))
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = u64> {
+        self.members.iter().filter(|(_, entry)| entry.is_voter).map(|(node, _)| *node)
+    }
+
+    fn is_majority(&self, nodes: &BTreeSet<u64>) -> bool {
+        self.voters().filter(|voter| nodes.contains(voter)).count() * 2 > self.voters().count()
+    }
+
+    /// The cluster begins with what a machine has learned of the vote; and a node's disk is recorded once the leader finds it.
+    fn meet(&mut self, now: Duration, process: &Process, hint: Option<&String>) {
+        let state = process.agent.state();
+        let Some(initial) = &state.initial else { return };
+        if self.initial.is_none() {
+            let entry = |(machine, address): &(MachineId, String)| Entry {
+                is_voter: true,
+                address: address.clone(),
+                store: Some((*machine, Duration::ZERO)),
+            };
+            self.members = (1..).zip(initial.members.iter().map(entry)).collect();
+        }
+        assert_eq!(self.initial.get_or_insert_with(|| initial.clone()), initial, "two clusters have begun");
+        let own = &process.agent.gossip().me().address;
+        if let Some(entry) = process
+            .node()
+            .and_then(|node| self.members.get_mut(&node))
+            .filter(|it| it.address == *own || hint == Some(own))
+        {
+            entry.store.get_or_insert((state.machine, now));
+        }
+    }
+}
+
+impl Network {
+    /// The members that run on the side of this machine, and where.
+    fn beside(&self, at: usize) -> impl Iterator<Item = (usize, u64)> {
+        let side = self.processes[&at].side;
+        let members = self.processes.iter().filter(move |(_, it)| it.side == side && self.log.is_member(it));
+        members.map(|(at, process)| (*at, process.node().unwrap()))
+    }
+
+    /// The members that this machine finds, at the address that the log has or by a hint, and where.
+    fn found(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
+        let all = self.beside(at).map(|(there, node)| (there, node, endpoint(there).to_string()));
+        let is_found = move |(there, node, address): &(usize, u64, String)| {
+            *there == at
+                || self.log.members[node].address == *address
+                || self.processes[&at].hints.get(node) == Some(address)
+        };
+        all.filter(is_found).map(|(_, node, address)| (node, address))
+    }
+
+    fn connected(&self, at: usize) -> BTreeSet<u64> {
+        self.found(at).map(|(node, _)| node).collect()
+    }
+
+    /// A leader records where the members answer, unless two would have one address.
+    fn record_addresses(&mut self, leader: usize) {
+        let mut found: BTreeMap<u64, String> = self.found(leader).collect();
+        while let Some(blocked) = found.iter().find_map(|(node, address)| {
+            let stays =
+                |(other, entry): (&u64, &Entry)| !found.contains_key(other) && entry.address == *address;
+            self.log.members.iter().any(stays).then_some(*node)
+        }) {
+            found.remove(&blocked);
+        }
+        found
+            .into_iter()
+            .for_each(|(node, address)| self.log.members.get_mut(&node).unwrap().address = address);
+    }
+
+    /// A voter leads for as long as a majority is connected to it.
+    fn elect(&mut self) -> Option<usize> {
+        let may_lead = |at: &usize| {
+            self.processes
+                .get(at)
+                .is_some_and(|it| self.log.is_member(it) && self.log.members[&it.node().unwrap()].is_voter)
+                && self.log.is_majority(&self.connected(*at))
+        };
+        let leader =
+            self.log.leader.filter(may_lead).or_else(|| self.processes.keys().copied().find(may_lead));
+        self.log.leader = leader;
+        leader
+    }
+
+    fn leader_of(&mut self, at: usize) -> Option<usize> {
+        self.elect().filter(|leader| self.processes[leader].side == self.processes[&at].side)
+    }
+
+    /// What the autopilot's task does at each of its looks.
+    pub(super) fn look(&mut self, at: usize) {
+        self.processes.get_mut(&at).unwrap().looks_at = self.now + LOOK_EVERY;
+        let (process, leader) =
+            (&self.processes[&at], self.log.leader.and_then(|it| self.processes.get(&it)));
+        let hint = leader.zip(process.node()).and_then(|(leader, node)| leader.hints.get(&node));
+        self.log.meet(self.now, process, hint);
+        if self.processes[&at].node().is_none() {
+            return;
+        }
+        let (leader, is_member) = (self.leader_of(at), self.log.is_member(&self.processes[&at]));
+        let is_told = self.log.told.remove(&at);
+        if leader == Some(at) {
+            self.record_addresses(at);
+        }
+        self.observe(at);
+        let process = self.processes.get_mut(&at).unwrap();
+        process.hints.extend(process.autopilot.hints().map(|(node, address)| (node.0, address.to_owned())));
+        let presence =
+            process.presence.observe(process.clock(self.now), is_told, leader.is_some() && is_member);
+        process.agent.set_presence(presence);
+        // A node that has lost its majority may not know that yet. What it decides is checked, too.
+        if let Some((step, _)) = process.autopilot.next_step().filter(|_| is_member) {
+            self.check(at, &step);
+            if leader == Some(at) {
+                self.take(step);
+            }
+        }
+    }
+
+    fn observe(&mut self, at: usize) {
+        let connected = self.connected(at);
+        let member = |(node, entry): (&u64, &Entry)| Member {
+            node: NodeId(*node),
+            is_voter: entry.is_voter,
+            address: entry.address.clone(),
+            has_store: entry.store.is_some(),
+            is_connected: connected.contains(node),
+            is_caught_up: entry.store.is_some_and(|(_, since)| self.now >= since + CATCH_UP),
+        };
+        let members = self.log.members.iter().map(member).collect();
+        let process = self.processes.get_mut(&at).unwrap();
+        let machine = process.agent.state().machine;
+        self.log.connected_at.extend(connected.iter().map(|node| ((machine, *node), self.now)));
+        let machines = if self.rng.random_bool(self.log.lies) {
+            lie(&mut self.rng, &(0..8).map(|at| endpoint(at).to_string()).collect::<Vec<_>>())
+        } else {
+            process.agent.gossip().machines()
+        };
+        process.autopilot.observe(process.clock(self.now), members, machines);
+    }
+
+    pub(super) fn admit(&mut self, at: usize, request: &JoinRequest) -> JoinOutcome {
+        match self.leader_of(at) {
+            None => return JoinOutcome::NotYet("no leader".to_owned()),
+            Some(leader) if leader != at => {
+                return JoinOutcome::Redirect { leader: self.processes[&leader].node().unwrap() };
+            }
+            Some(_) => {}
+        }
+        loop {
+            self.observe(at);
+            match self.processes[&at].autopilot.admit(request) {
+                Admission::Member(NodeId(node)) => return JoinOutcome::Added { node, peers: Vec::new() },
+                Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
+                Admission::After(step, _) => {
+                    self.check(at, &step);
+                    self.take(step);
+                }
+            }
+        }
+    }
+
+    /// The laws of the autopilot.
+    fn check(&self, at: usize, step: &Step) {
+        let connected = self.connected(at);
+        if let Step::Replace { dead: NodeId(dead), .. } | Step::Remove { dead: NodeId(dead) } = step {
+            let after =
+                self.policy.replace_after.expect("a member is removed although nobody asked for that");
+            let machine = self.processes[&at].agent.state().machine;
+            let seen = self.log.connected_at.get(&(machine, *dead)).copied().unwrap_or_default();
+            assert!(self.now >= seen + after.div_f64(1.0 + DRIFT), "{step}, which answered at {seen:?}");
+            assert!(self.log.is_majority(&connected), "{step} while the majority looks dead");
+        }
+        if let Step::Replace { by: NodeId(node), .. } | Step::Promote { node: NodeId(node) } = step {
+            let (_, since) = self.log.members[node].store.unwrap();
+            assert!(connected.contains(node) && self.now >= since + CATCH_UP, "{step}, which lags");
+        }
+    }
+
+    fn take(&mut self, step: Step) {
+        let members = &mut self.log.members;
+        match &step {
+            Step::Add { node, address } => {
+                let entry = Entry { is_voter: false, address: address.clone(), store: None };
+                assert!(members.insert(node.0, entry).is_none(), "{step}, which is a member");
+            }
+            Step::Promote { node } | Step::Replace { by: node, .. } => {
+                members.get_mut(&node.0).unwrap().is_voter = true;
+            }
+            Step::Remove { .. } => {}
+        }
+        if let Step::Replace { dead, .. } | Step::Remove { dead } = &step {
+            members.remove(&dead.0);
+        }
+        let addresses: BTreeSet<&String> = members.values().map(|entry| &entry.address).collect();
+        assert_eq!(addresses.len(), members.len(), "{step}: two members have one address");
+        self.log.steps.push(step);
+    }
+
+    /// Whether every machine that runs is a member at its address, no other one is, and as many vote as are wanted.
+    pub(super) fn is_whole(&self) -> bool {
+        let Some(at) = self.processes.keys().next() else { return false };
+        let is_there = |(at, node): (usize, u64)| self.log.members[&node].address == endpoint(at).to_string();
+        self.log.members.len() == self.processes.len()
+            && self.log.voters().count() == self.policy.voters
+            && self.beside(*at).filter(|it| is_there(*it)).count() == self.processes.len()
+    }
+}

@@ -1,0 +1,184 @@
+//! [`Network`]: simulated machines, whose datagrams are lost, late, doubled and cut off, and whose clocks drift.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::agent::{Agent, Location};
+use crate::autopilot::{Autopilot, Policy, PresenceTracker};
+use crate::datagram::Datagram;
+use crate::machine::MachineId;
+use crate::seeds::Seeds;
+use crate::state_file::State;
+use crate::tests::log::Log;
+
+const LOSS: f64 = 0.1;
+/// Clocks run faster or slower than real time by up to this share.
+pub(super) const DRIFT: f64 = 0.02;
+const SEEDS: usize = 3;
+const VOTERS_MAX: usize = 7;
+
+/// A machine that runs.
+pub(super) struct Process {
+    pub(super) agent: Agent,
+    pub(super) autopilot: Autopilot,
+    pub(super) presence: PresenceTracker,
+    /// Where its node looks for members, besides their addresses in the log.
+    pub(super) hints: BTreeMap<u64, String>,
+    /// When its autopilot looks next, in real time.
+    pub(super) looks_at: Duration,
+    /// Machines reach those on the same side.
+    pub(super) side: bool,
+    started: Duration,
+    rate: f64,
+    /// When its agent wakes next, in real time.
+    wakes_at: Duration,
+}
+
+impl Process {
+    /// What its monotonic clock shows.
+    pub(super) fn clock(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.started).mul_f64(self.rate)
+    }
+
+    pub(super) fn node(&self) -> Option<u64> {
+        self.agent.gossip().me().node
+    }
+}
+
+pub(super) struct Network {
+    pub(super) rng: StdRng,
+    pub(super) now: Duration,
+    /// By the number of their address. The first addresses are the seeds.
+    pub(super) processes: BTreeMap<usize, Process>,
+    pub(super) log: Log,
+    pub(super) policy: Policy,
+    pub(super) delay_max: Duration,
+    /// Every datagram that has arrived, if they are to be kept.
+    pub(super) traffic: Option<Vec<Datagram>>,
+    expected: usize,
+    sent: BTreeMap<(Duration, u64), (usize, usize, Datagram)>,
+    pub(super) sent_count: u64,
+}
+
+pub(super) fn endpoint(at: usize) -> SocketAddr {
+    ([10, 0, 0, 1], at as u16 + 1).into()
+}
+
+impl Network {
+    pub(super) fn new(seed: u64, expected: usize, replace_after: Option<Duration>) -> Self {
+        Self {
+            rng: StdRng::seed_from_u64(seed),
+            now: Duration::ZERO,
+            processes: BTreeMap::new(),
+            log: Log::default(),
+            policy: Policy { voters: expected.min(VOTERS_MAX), replace_after },
+            delay_max: Duration::from_millis(10),
+            traffic: None,
+            expected,
+            sent: BTreeMap::new(),
+            sent_count: 0,
+        }
+    }
+
+    /// Starts a machine with what it has saved, or a new one.
+    pub(super) fn start(&mut self, at: usize, state: Option<State>) {
+        let state =
+            state.unwrap_or_else(|| State { machine: MachineId(self.rng.random()), ..State::default() });
+        // Wall clocks are off by up to an hour.
+        let started_at = self.now.as_millis() as u64 + self.rng.random_range(0..3_600_000);
+        let location = Location { endpoint: endpoint(at), address: endpoint(at).to_string(), started_at };
+        let mut seeds = Seeds::new(SEEDS);
+        (0..SEEDS).for_each(|seed| seeds.resolve(seed, vec![endpoint(seed)]));
+        let (state, rng) =
+            (State { start: state.start + 1, ..state }, StdRng::seed_from_u64(self.rng.random()));
+        let process = Process {
+            agent: Agent::new(state, location, seeds, (self.expected, self.policy.voters), rng),
+            autopilot: Autopilot::new(self.policy),
+            presence: PresenceTracker::new(self.policy.replace_after),
+            hints: BTreeMap::new(),
+            looks_at: self.now,
+            side: false,
+            started: self.now,
+            rate: 1.0 + self.rng.random_range(-DRIFT..DRIFT),
+            wakes_at: self.now,
+        };
+        assert!(self.processes.insert(at, process).is_none(), "two machines at one address");
+    }
+
+    /// Kills a machine, and returns what it has saved.
+    pub(super) fn kill(&mut self, at: usize) -> State {
+        self.processes.remove(&at).unwrap().agent.state().clone()
+    }
+
+    pub(super) fn run(&mut self, time: Duration) {
+        self.run_until(time, |_| false);
+    }
+
+    /// Runs until this is so, and returns how long that took.
+    pub(super) fn run_until(
+        &mut self,
+        time_max: Duration,
+        is_so: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
+        let (began, end) = (self.now, self.now + time_max);
+        while !is_so(self) {
+            let arrives_at = self.sent.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
+            let due = self.processes.iter().map(|(at, it)| (it.wakes_at.min(it.looks_at), *at)).min();
+            let (due_at, at) = due.unwrap_or((Duration::MAX, 0));
+            self.now = self.now.max(arrives_at.min(due_at).min(end));
+            if self.now == end {
+                return None;
+            }
+            if arrives_at <= due_at {
+                self.deliver();
+            } else {
+                self.wake(at);
+            }
+        }
+        Some(self.now.saturating_sub(began))
+    }
+
+    fn deliver(&mut self) {
+        let (_, (from, to, datagram)) = self.sent.pop_first().unwrap();
+        let side = self.processes.get(&from).map(|sender| sender.side);
+        let Some(process) = self.processes.get_mut(&to).filter(|it| side.is_none_or(|side| side == it.side))
+        else {
+            return;
+        };
+        self.traffic.iter_mut().for_each(|traffic| traffic.push(datagram.clone()));
+        process.agent.receive(process.clock(self.now), endpoint(from), datagram);
+        for (asker, request) in process.agent.take_requests() {
+            let outcome = self.admit(to, &request);
+            self.processes.get_mut(&to).unwrap().agent.answer(asker, request.machine, outcome);
+        }
+        self.send(to);
+    }
+
+    fn wake(&mut self, at: usize) {
+        let process = self.processes.get_mut(&at).unwrap();
+        if process.wakes_at <= self.now {
+            process.agent.advance(process.clock(self.now));
+        } else {
+            self.look(at);
+        }
+        self.send(at);
+    }
+
+    fn send(&mut self, from: usize) {
+        let process = self.processes.get_mut(&from).unwrap();
+        let rounding = Duration::from_micros(1);
+        process.wakes_at = process.started + process.agent.wakes_at().div_f64(process.rate) + rounding;
+        for (to, datagram) in process.agent.take_outbox() {
+            let copies = usize::from(!self.rng.random_bool(LOSS)) << u8::from(self.rng.random_bool(0.01));
+            for datagram in std::iter::repeat_n(datagram, copies) {
+                let arrives_at = self.now + self.delay_max.mul_f64(self.rng.random());
+                self.sent_count += 1;
+                self.sent.insert((arrives_at, self.sent_count), (from, usize::from(to.port()) - 1, datagram));
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! What simulated machines must do. One datagram in ten is lost in all of these tests.
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+
+use crate::gossip::FORGET_AFTER;
+use crate::machine::Machine;
+use crate::state_file::State;
+use crate::tests::network::{DRIFT, Network};
+
+const SECOND: Duration = Duration::from_secs(1);
+const REPLACE_AFTER: Duration = Duration::from_secs(10);
+
+fn all_have_a_place(network: &Network) -> bool {
+    network.processes.values().all(|process| process.agent.has_place())
+}
+
+fn is_any_suspected(network: &Network) -> bool {
+    network.processes.values().any(|process| process.agent.gossip().suspects().next().is_some())
+}
+
+/// A cluster of so many machines, all of which know each other.
+fn formed(seed: u64, (machines, expected): (usize, usize), replace_after: Option<Duration>) -> Network {
+    let mut network = Network::new(seed, expected, replace_after);
+    (0..machines).for_each(|at| network.start(at, None));
+    network.run(10 * SECOND);
+    assert!(network.is_whole() && !is_any_suspected(&network), "seed {seed}");
+    network
+}
+
+/// The value of an environment variable that makes a test longer.
+fn effort(name: &str, usual: u64) -> u64 {
+    std::env::var(name).map_or(usual, |value| value.parse().unwrap())
+}
+
+#[test]
+fn machines_that_start_in_any_order_form_one_cluster_within_five_seconds_of_the_last() {
+    for (machines, seeds) in [(3, 40), (5, 40), (50, 2)] {
+        for seed in 0..seeds {
+            let mut network = Network::new(seed, machines, None);
+            let mut order: Vec<usize> = (0..machines).collect();
+            order.shuffle(&mut network.rng);
+            for at in order {
+                // Some start at once, and some one after the other.
+                let pause_ms = network.rng.random_range(0..[100, 4000, 40_000][seed as usize % 3]);
+                network.run(Duration::from_millis(pause_ms / machines as u64));
+                assert!(network.log.members.is_empty(), "a cluster has begun before all are there");
+                network.start(at, None);
+            }
+            let took = network.run_until(5 * SECOND, all_have_a_place);
+            assert!(took.is_some(), "{machines} machines, seed {seed}");
+            network.run(SECOND);
+            assert!(network.is_whole(), "{machines} machines, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn two_halves_that_cannot_see_each_other_form_one_cluster() {
+    for seed in 0..20 {
+        let mut network = Network::new(seed, 3, None);
+        for at in 0..6 {
+            network.start(at, None);
+            network.processes.get_mut(&at).unwrap().side = at % 2 == 1;
+        }
+        network.run(15 * SECOND);
+        assert!(network.processes.values().all(|it| it.agent.has_place() != it.side), "seed {seed}");
+        network.processes.values_mut().for_each(|process| process.side = false);
+        network.run(15 * SECOND);
+        assert!(network.is_whole(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_killed_machine_is_suspected_within_three_seconds_and_by_all_within_five() {
+    for (machines, seeds) in [(3, 40), (5, 40), (50, 1)] {
+        for seed in 0..seeds {
+            let mut network = formed(seed, (machines, machines), None);
+            let dead = network.kill(seed as usize % machines).machine;
+            let took = network.run_until(3 * SECOND, is_any_suspected);
+            let took = took.unwrap_or_else(|| panic!("{machines} machines, seed {seed}"));
+            network.run((5 * SECOND).saturating_sub(took));
+            assert!(
+                network.processes.values().all(|it| it.agent.gossip().suspects().eq([dead])),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+/// `.ci/run` sets `QUORATE_SIMULATED_SECONDS=36000`, which are ten hours.
+#[test]
+fn no_living_machine_is_suspected() {
+    let time = Duration::from_secs(effort("QUORATE_SIMULATED_SECONDS", 600));
+    for machines in [3, 5] {
+        let mut network = formed(7, (machines, machines), None);
+        // The autopilots have nothing to do, and would take most of the time.
+        network.processes.values_mut().for_each(|process| process.looks_at = Duration::MAX);
+        assert_eq!(network.run_until(time, is_any_suspected), None, "{machines} machines: a false alarm");
+    }
+}
+
+#[test]
+fn an_idle_machine_sends_as_much_however_many_others_there_are() {
+    let [few, many] = [5, 25].map(|machines| {
+        let mut network = formed(1, (machines, 3), None);
+        let before = network.sent_count;
+        network.run(10 * SECOND);
+        (network.sent_count - before) / machines as u64
+    });
+    assert!(many < 2 * few, "{few} and {many} datagrams");
+}
+
+#[test]
+fn a_dead_machine_is_forgotten_for_good() {
+    let mut network = formed(1, (4, 3), None);
+    network.processes.values_mut().for_each(|process| process.looks_at = Duration::MAX);
+    network.kill(3);
+    network.run(FORGET_AFTER.mul_f64(1.01 + DRIFT));
+    assert!(network.processes.values().all(|process| process.agent.gossip().machines().len() == 3));
+}
+
+#[test]
+fn a_machine_that_was_removed_while_it_ran_stays_out_and_is_not_suspected() {
+    for seed in 0..10 {
+        let mut network = formed(seed, (4, 3), Some(REPLACE_AFTER));
+        let at = *network.processes.iter().find(|(_, process)| process.node() == Some(2)).unwrap().0;
+        network.log.members.remove(&2);
+        network.log.told.insert(at);
+        network.run(15 * SECOND);
+        let state = network.kill(at);
+        assert!(network.is_whole(), "the machine that stood by has its vote, seed {seed}");
+        assert_eq!(network.run_until(20 * SECOND, is_any_suspected), None);
+        network.start(at, Some(state));
+        network.run(5 * SECOND);
+        assert!(network.is_whole() && !network.log.members[&2].is_voter, "started again, it stands by");
+    }
+}
+
+/// One fault: a machine is killed, returns anywhere with or without its data, or the network is cut or healed.
+fn strike(network: &mut Network, dead: &mut Vec<State>) {
+    let at = network.rng.random_range(0..8);
+    match (network.rng.random_range(0..6), network.processes.contains_key(&at)) {
+        (0, _) => network.processes.values_mut().for_each(|it| it.side = network.rng.random_bool(0.3)),
+        (1, _) => network.processes.values_mut().for_each(|it| it.side = false),
+        (2 | 3, true) => dead.push(network.kill(at)),
+        (2, false) => network.start(at, None),
+        (_, false) => network.start(at, dead.pop()),
+        (_, true) => {}
+    }
+}
+
+/// `QUORATE_SEEDS` asks for more.
+#[test]
+fn the_autopilot_keeps_its_laws_under_faults_and_lies_and_mends_the_cluster() {
+    let mut kinds = Vec::new();
+    for seed in 0..effort("QUORATE_SEEDS", 24) {
+        println!("seed {seed}");
+        let replace_after = (seed % 4 != 0).then_some(REPLACE_AFTER);
+        let mut network = formed(seed, (4, 3), replace_after);
+        (network.log.lies, network.delay_max) = ([0.0, 0.2, 1.0][seed as usize % 3], SECOND / 10);
+        let mut dead = Vec::new();
+        for _ in 0..25 {
+            strike(&mut network, &mut dead);
+            let pause = Duration::from_millis(network.rng.random_range(0..8000));
+            network.run(pause);
+            assert!(network.log.voters().count() * 2 > network.policy.voters, "too few voters are left");
+        }
+        // All machines return, at new addresses; and one runs at a seed.
+        (network.log.lies, network.delay_max) = (0.0, SECOND / 100);
+        network.processes.values_mut().for_each(|process| process.side = false);
+        (8..).zip(dead).for_each(|(at, state)| network.start(at, Some(state)));
+        if !network.processes.contains_key(&0) {
+            network.start(0, None);
+        }
+        network.run(60 * SECOND);
+        let known: Vec<_> = network.processes.values().map(|it| it.agent.gossip().machines()).collect();
+        assert!(known.concat().iter().all(Machine::is_alive), "{known:?}");
+        // The number of a machine that was away for long may have been given to another one.
+        let is_superseded = |reason: &str| reason.starts_with("another machine has become");
+        network.processes.retain(|_, process| !process.agent.waits_for().is_some_and(is_superseded));
+        let waiting: Vec<_> =
+            network.processes.iter().map(|(at, it)| (at, it.node(), it.agent.waits_for())).collect();
+        assert!(network.is_whole(), "{waiting:?}\n{:?}", network.log.members);
+        kinds.extend(network.log.steps.iter().map(|step| format!("{:?}", discriminant(step))));
+    }
+    assert_eq!(BTreeSet::from_iter(kinds).len(), 4, "each kind of step was taken");
+}
