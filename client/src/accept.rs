@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::sleep;
+
+use crate::panics::log_panic;
 
 /// The pause after an accept failed, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -44,7 +46,42 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
                     sleep(ACCEPT_PAUSE).await;
                 }
             },
-            Some(_) = connections.join_next() => {}
+            // The task has dropped its socket, so its client waits no longer.
+            Some(ended) = connections.join_next() => if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                log_panic("a client's connection", &*panic);
+            },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::read_to_string;
+
+    use tempfile::NamedTempFile;
+    use tokio::io::AsyncReadExt;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_panics_is_closed_and_logged_and_others_are_accepted() {
+        let log = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+        let _logging = tracing::subscriber::set_default(subscriber);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(accept(listener, 0, |_stream, _| async { panic!("a bug") }));
+        let twice = async {
+            for count in 1..=2 {
+                let mut stream = TcpStream::connect(address).await.unwrap();
+                assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+                let told = "a client's connection panicked: a bug";
+                while read_to_string(&log).unwrap().matches(told).count() < count {
+                    sleep(Duration::from_millis(5)).await;
+                }
+            }
+        };
+        timeout(Duration::from_secs(60), twice).await.unwrap();
     }
 }

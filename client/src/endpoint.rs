@@ -1,11 +1,14 @@
 //! [`Endpoint`]: the client's access to one member. [`InProcess`] is that of a node in the same process.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Error, Index, NodeId, Payload, Queryable, SessionOp};
 use node::{Node, ReadLevel, SessionAnswer};
+
+use crate::panics::log_panic;
 
 /// A client's request to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,6 +93,8 @@ impl<S: Queryable, D: 'static> Endpoint for InProcess<S, D> {
     }
 }
 
+pub(crate) const READ_PANICKED: &str = "the read panicked";
+
 pub(crate) async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
     match request {
         Request::Session { op, command } => {
@@ -100,8 +105,13 @@ pub(crate) async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request)
             let query = S::Query::decode(query).map_err(|error| Error::Refused {
                 reason: format!("the question does not decode: {error}"),
             })?;
-            let answer = node.read_at(level, |machine| encode(&machine.query(query))).await??;
-            Ok(Reply::Query(answer))
+            // The node would catch a panic, too, but tell only the client.
+            let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| encode(&machine.query(query))));
+            let answer = node.read_at(level, read).await?.unwrap_or_else(|panic| {
+                log_panic(&format!("a client's query on node {}", node.id()), &*panic);
+                Err(Error::Refused { reason: READ_PANICKED.to_owned() })
+            });
+            answer.map(Reply::Query)
         }
     }
 }

@@ -22,6 +22,8 @@
 //! * **A restarted process is another client.** The replicas do not recognise commands of the earlier process. A command that is retried
 //!   across restarts needs an idempotency key of its own.
 //! * **Hostile bytes close a connection.** Nothing is allocated for an unchecked length, and nothing panics.
+//! * **A panic of the service's code is logged and answered.** If a query panics, or its decoder, or the encoder of its answer, the listener
+//!   refuses that request, and serves the others.
 //! * **Clients prove who they are**, if [`ClientAccess`] asks for it, by a secret or a certificate, and may do what that allows. With the
 //!   feature `tls` connections are encrypted.
 
@@ -44,6 +46,7 @@ mod keepalive;
 mod listener_tls;
 mod members;
 mod options;
+mod panics;
 #[cfg(feature = "tls")]
 mod reloadable;
 mod remote;

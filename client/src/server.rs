@@ -6,6 +6,7 @@ mod tests;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -14,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Error, Membership, Queryable};
 use credentials::{Reader, Writer};
+use futures::FutureExt;
 use node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
@@ -27,10 +29,11 @@ use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
-use crate::endpoint::{Reply, Request, answer};
+use crate::endpoint::{READ_PANICKED, Reply, Request, answer};
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
 use crate::options::ClientPortOptions;
+use crate::panics::log_panic;
 use crate::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
 
 /// A member's client listener: accepts requests until it is dropped.
@@ -184,15 +187,33 @@ async fn take_requests<S: Queryable, D: 'static>(
         let (shared, replies) = (shared.clone(), replies.clone());
         under_way.spawn(async move {
             let only_reads = needed(&call) == Permission::Read;
-            let answered = answered(&shared, (number, call), permission, &replies).await;
-            // Released now, because a client that does not read must not delay the requests of others.
-            drop(share);
-            let unled = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
-            let reason = if unled { shared.node.status().why_no_leader() } else { None }.unwrap_or_default();
+            let serving = async {
+                let answered = answered(&shared, (number, call), permission, &replies).await;
+                // Released now, because a client that does not read must not delay the requests of others.
+                drop(share);
+                let unled = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
+                let reason = if unled { shared.node.status().why_no_leader() } else { None };
+                outgoing(number, only_reads, answered, &reason.unwrap_or_default(), &shared.answers)
+            };
+            // The service's own code runs in here, such as the decoder of its queries.
+            let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
+                log_panic(&format!("a client's request to node {}", shared.node.id()), &*panic);
+                after_panic(number, only_reads)
+            });
             // The client may have disconnected.
-            let _ = replies.send(outgoing(number, only_reads, answered, &reason, &shared.answers)).await;
+            let _ = replies.send(reply).await;
         });
     }
+}
+
+/// The answer to a request that has panicked. The node may have got a change before that.
+fn after_panic(number: u64, only_reads: bool) -> Outgoing {
+    let error = if only_reads {
+        Error::Refused { reason: READ_PANICKED.to_owned() }
+    } else {
+        Error::OutcomeUnknown { reason: "the request panicked" }
+    };
+    (wire::encode_reply(number, &(None, Err(error)), ""), Held::Nothing)
 }
 
 /// What a client must be allowed to do for this call.

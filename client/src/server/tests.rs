@@ -1,4 +1,4 @@
-//! Clients that are slow to read.
+//! Clients that are slow to read, and requests that panic.
 
 use tokio::io::duplex;
 use tokio::join;
@@ -28,4 +28,13 @@ async fn who_takes_a_backup_may_pause_before_its_last_answer_too() {
     let place = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
     assert_eq!(received_after_a_pause(Held::Piece(place), pause).await, "first,answer");
     assert_eq!(received_after_a_pause(Held::Nothing, pause).await, "first,");
+}
+
+#[test]
+fn a_change_that_panicked_may_have_happened() {
+    for only_reads in [false, true] {
+        let (frame, _) = after_panic(7, only_reads);
+        let (number, (_, reply), _) = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();
+        assert_eq!((number, reply.unwrap_err().may_have_happened()), (7, !only_reads));
+    }
 }
