@@ -12,6 +12,8 @@
 //!
 //! On a full disk a snapshot gets the space of the segment files kept for reuse, because the log can only be compacted after a snapshot.
 
+mod blocks;
+
 use std::fmt;
 use std::io;
 use std::ops::Deref;
@@ -33,6 +35,7 @@ use crate::recycled::Recycled;
 use crate::segment::UNFINISHED;
 use crate::shared::lock;
 use crate::snapshot_file::{FinishedFile, UnfinishedFile};
+use crate::snapshots::blocks::Blocks;
 use crate::worker::Worker;
 
 /// The folder within the log's.
@@ -106,7 +109,11 @@ fn remove_arriving(folder: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::R
 fn remove_overtaken(folder: &dyn Folder) -> io::Result<()> {
     let mut indices = finished(folder)?;
     let Some(newest) = indices.pop().map(name) else { return Ok(()) };
-    indices.iter().try_for_each(|index| folder.remove(&name(*index)))?;
+    for older in indices.into_iter().map(name) {
+        // Without the claim the system frees the file at once, which only delays the log.
+        let _blocks = Blocks::claim(&folder.path().join(&older));
+        folder.remove(&older)?;
+    }
     remove_arriving(folder, |name| *name > *newest)
 }
 
@@ -201,7 +208,12 @@ impl SnapshotStorage for FileSnapshots {
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let parent = self.parent.clone();
-        let opened = self.worker.run(move || newest_file(&*folder(&*parent)?));
+        let opened = self.worker.run(move || {
+            let folder = folder(&*parent)?;
+            let Some(file) = newest_file(&*folder)? else { return Ok(None) };
+            let path = folder.path().join(name(file.mark().index.0));
+            Ok(Some((file, Blocks::claim(&path).map_err(StorageError::io("cannot open", &path))?)))
+        });
         let worker = self.worker.clone();
         let opened = opened.await?;
         Ok(opened
@@ -343,22 +355,23 @@ impl SnapshotWriter for FileSnapshotWriter {
 }
 
 struct FileSnapshotReader {
-    file: Held<FinishedFile>,
+    /// With the claim that keeps it whole once a newer snapshot has replaced it.
+    file: Held<(FinishedFile, Option<Blocks>)>,
     worker: Worker,
 }
 
 #[async_trait]
 impl SnapshotReader for FileSnapshotReader {
     fn mark(&self) -> &SnapshotMark {
-        self.file.mark()
+        self.file.0.mark()
     }
 
     fn len(&self) -> u64 {
-        self.file.len()
+        self.file.0.len()
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let file = Arc::clone(&self.file);
-        self.worker.run(move || file.read_at(offset, bytes_max)).await
+        self.worker.run(move || file.0.read_at(offset, bytes_max)).await
     }
 }
