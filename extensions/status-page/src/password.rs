@@ -1,9 +1,10 @@
 //! [`PagePassword`]: what the readers of a status page must know, and how their requests say it.
 
-use std::fmt;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fmt, fs, io};
 
 use hmac::{Hmac, KeyInit, Mac};
 use hyper::Request;
@@ -29,6 +30,21 @@ impl PagePassword {
         let expected = digest(password.as_ref());
         // These are compared in constant time.
         Self::verified_by(move |given| digest(given) == expected)
+    }
+
+    /// The password in a file, without the white space around it.
+    ///
+    /// # Errors
+    /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
+    pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
+        let refused = |kind, problem: &dyn fmt::Display| {
+            let path = path.as_ref().display();
+            io::Error::new(kind, format!("cannot read the page's password from {path}: {problem}"))
+        };
+        match fs::read(&path).map_err(|error| refused(error.kind(), &error))?.trim_ascii() {
+            [] => Err(refused(io::ErrorKind::InvalidData, &"it is empty")),
+            password => Ok(Self::new(password)),
+        }
     }
 
     /// Every password that `is_right` accepts, for a service that has passwords already. It should compare in constant time.
