@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read};
 
 use quorate::NodeId;
 use serde_json::{Map, Value};
@@ -13,6 +13,9 @@ use crate::timestamp;
 
 /// A node says that it lost a peer.
 const UNREACHABLE: &str = "unreachable";
+
+/// A longer line is passed over: a file that is no log may have no line ends.
+const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The words for where a node stands, which its log lines have in the field `role`.
 const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
@@ -25,7 +28,11 @@ pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io:
     let (mut events, mut passed_over) = (Vec::new(), 0);
     for mut log in logs {
         let mut line = Vec::new();
-        while log.read_until(b'\n', &mut line)? > 0 {
+        while log.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)? > 0 {
+            if line.len() == LINE_BYTES_MAX && !line.ends_with(b"\n") {
+                log.skip_until(b'\n')?;
+                line.clear();
+            }
             match event(&line) {
                 Some(event) => events.push(event),
                 None => passed_over += 1,

@@ -24,7 +24,10 @@ struct Arguments {
 }
 
 fn main() -> io::Result<()> {
-    let arguments = Arguments::parse();
+    draw(&Arguments::parse())
+}
+
+fn draw(arguments: &Arguments) -> io::Result<()> {
     let mut logs = Vec::new();
     for path in &arguments.logs {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));

@@ -1,14 +1,19 @@
 //! Log lines, those of real nodes among them.
 
+use std::fs;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ::tests::browser::Browser;
 use ::tests::sum::Sum;
+use clap::Parser;
 use quorate::{Node, local};
 use serde_json::json;
+use testkit::Random;
 
 use super::*;
+use crate::{Arguments, draw};
 
 fn parsed(recording: &Recording) -> Vec<Value> {
     recording.lines().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -60,6 +65,87 @@ fn a_node_that_was_killed_ended_when_the_others_lost_it() {
     assert_eq!(ends(&begin), []);
 }
 
+#[test]
+fn a_line_without_an_end_in_sight_is_passed_over() {
+    let long = FLAT.replace("full", &"l".repeat(LINE_BYTES_MAX));
+    let (recording, passed_over) = recording_of([format!("{long}\n{LEADER}").as_bytes()]).unwrap();
+    assert_eq!((passed_over, recording.events().len()), (1, 1));
+}
+
+const STARTS: &str = r#"{"timestamp":"2026-03-01T12:00:01Z","node":2,"role":"follower","starts":true}"#;
+
+/// What is put in the place of a number or a text.
+const ODD: [&str; 14] = [
+    "null",
+    "[{}]",
+    "-1",
+    "1e999",
+    "18446744073709551615",
+    r#""""#,
+    r#""é""#,
+    r#""</script>\u0000\\\"""#,
+    r#""unreachable""#,
+    r#""the node stops""#,
+    r#""1970-01-01T00:00:00+00:01""#,
+    r#""9999-12-31T23:59:60.9999999-23:59""#,
+    r#""2026-03-01T12:00:00.éZ""#,
+    r#""2026-03-01T9223372036854775807:00:00Z""#,
+];
+
+/// The line with another value in some field, or with other bytes.
+fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
+    let mut bytes = line.as_bytes().to_vec();
+    let at = random.below(bytes.len() as u64) as usize;
+    match random.below(5) {
+        0 => bytes.truncate(at),
+        1 => bytes[at] = random.next() as u8,
+        2 => bytes[at] = *random.pick(b"0123456789+-:.TZ").unwrap(),
+        _ => {
+            let values: Vec<usize> = line.match_indices("\":").map(|(at, _)| at + 2).collect();
+            let from = *random.pick(&values).unwrap();
+            let to = from + line[from..].find([',', '}']).unwrap();
+            bytes.splice(from..to, random.pick(&ODD).unwrap().bytes());
+        }
+    }
+    bytes.retain(|byte| *byte != b'\n');
+    bytes
+}
+
+#[test]
+fn every_line_is_drawn_or_counted_whatever_damage_stands_beside_it() {
+    let (mut drawn_though_damaged, mut all_passed_over) = (0, 0);
+    for seed in 0..500 {
+        let (mut random, mut logs, mut whole) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
+        let count = random.below(20);
+        for _ in 0..count {
+            let line = *random.pick(&[LEADER, LOST, FLAT, STARTS]).unwrap();
+            let log = &mut logs[random.below(2) as usize];
+            if random.one_in(3) {
+                whole.push(event(line.as_bytes()).unwrap().text);
+                log.extend(line.bytes());
+            } else {
+                log.extend(damaged(line, &mut random));
+            }
+            log.push(b'\n');
+        }
+        let (recording, passed_over) = recording_of(logs.iter().map(Vec::as_slice)).unwrap();
+        let mut texts: Vec<_> = recording.events().map(|event| &event.text).collect();
+        texts.retain(|text| !text.starts_with("has ended without a word"));
+        assert_eq!(texts.len() as u64 + passed_over, count, "seed {seed}");
+        for text in &whole {
+            let at = texts.iter().position(|drawn| *drawn == text);
+            texts.swap_remove(at.unwrap_or_else(|| panic!("seed {seed}: {text} is missing")));
+        }
+        let times: Vec<u64> = recording.events().map(|event| event.at).collect();
+        assert!(times.is_sorted() && times.first().is_none_or(|first| *first == 0), "seed {seed}");
+        assert_eq!(parsed(&recording).len(), 1 + times.len(), "seed {seed}");
+        assert!(!recording.lines().contains('<'), "seed {seed}: a log's text could end the page's script");
+        drawn_though_damaged += texts.len();
+        all_passed_over += passed_over;
+    }
+    assert!(drawn_though_damaged > 500 && all_passed_over > 500, "{drawn_though_damaged}, {all_passed_over}");
+}
+
 /// A log that is kept in memory.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
@@ -99,4 +185,37 @@ async fn real_nodes_show_who_led_when() {
     assert!(led.iter().all(|event| event.term.is_some()), "{led:?}");
     let starts = recording.events().filter(|event| event.kind == Kind::Start);
     assert_eq!(starts.count(), 3);
+
+    let page = page_of(&log);
+    let Some(mut browser) = Browser::start("real_nodes_show_who_led_when") else { return };
+    let shown = browser.run(&page, WHO_LED);
+    assert_eq!(
+        shown,
+        json!(["Log lines of 3 nodes", true, [format!("node {first}"), format!("node {second}")]])
+    );
 }
+
+/// The page that the program writes for this log.
+fn page_of(log: &[u8]) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let [from, to] =
+        ["nodes.log", "incident.html"].map(|name| folder.path().join(name).display().to_string());
+    fs::write(&from, log).unwrap();
+    draw(&Arguments::parse_from(["incident", "--html", &to, &from])).unwrap();
+    fs::read_to_string(to).unwrap()
+}
+
+/// Walks through all events by keyboard. Returns the title, whether anything is drawn, and the nodes that are shown as leaders, in turn.
+const WHO_LED: &str = r#"
+    const timeline = document.getElementById("timeline");
+    const press = (key) => timeline.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true, cancelable: true }));
+    const led = new Set();
+    press("Home");
+    for (let left = parseInt(document.getElementById("count").textContent); left > 0; left--) {
+        for (const { cells } of document.querySelectorAll("div#standing tr")) {
+            if (cells[1]?.textContent === "leader") led.add(cells[0].textContent);
+        }
+        press("ArrowRight");
+    }
+    const pixels = timeline.getContext("2d").getImageData(0, 0, timeline.width, timeline.height).data;
+    return [document.title, pixels.some((it) => it > 0), [...led]];"#;
