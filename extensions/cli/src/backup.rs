@@ -5,16 +5,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::{AdminClient, BackupInfo, Error};
 use serde_json::json;
 use tokio::fs::File;
-use tokio::io::{self, AsyncRead, AsyncSeekExt, AsyncWrite, ReadBuf};
+use tokio::io::{self, AsyncRead, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
+use crate::failure::Failure;
 use crate::options::Options;
+use crate::paced;
 use crate::print;
 use crate::target;
 use crate::text::printable;
@@ -26,32 +28,35 @@ pub(crate) async fn write(
     overwrite: bool,
     is_local: bool,
     options: &Options,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let place = target::place(file, overwrite)?;
     let unwritten = |error: io::Error| format!("the backup cannot be written to {}: {error}", file.display());
     // Before there is a file that an interruption could leave there.
     let interrupted = interruption().map_err(|error| format!("no signals: {error}"))?;
-    let (to, part) = target::beside(&place).map_err(unwritten)?;
+    let (unfinished, part) = target::beside(&place).map_err(unwritten)?;
     let bar = spinner("the node takes a snapshot");
-    let mut to = Shown { inner: File::from_std(to), bar: bar.clone() };
+    let (to, from) = duplex(paced::PIECE_BYTES);
+    let to = Shown { inner: to, bar: bar.clone() };
     let begun = |info: &BackupInfo| {
         bar.set_style(of_bytes());
         bar.set_length(info.state_bytes);
         bar.reset();
     };
     let writing = async {
-        let info = admin.backup_with(&mut to, is_local, begun).await.map_err(|error| match error {
+        let storing = paced::store(from, File::from_std(unfinished));
+        let (info, stored) = join(admin.backup_with(to, is_local, begun), storing).await;
+        // First, because the client sees a disk's error only as a broken pipe.
+        stored.map_err(unwritten)?;
+        info.map_err(|error| match error {
             Error::NoLeader { removed: None, .. } if !is_local => {
                 format!("{error}; --local backs up without a leader, and may lack the last writes")
             }
             error => error.to_string(),
-        })?;
-        to.inner.sync_all().await.map_err(unwritten)?;
-        Ok::<_, String>(info)
+        })
     };
     let info = tokio::select! {
         info = writing => info?,
-        () = interrupted => return Err("interrupted; there is no backup".to_owned()),
+        () = interrupted => return Err("interrupted; there is no backup".to_owned().into()),
     };
     // Something may have appeared there meanwhile.
     let place = target::place(file, overwrite)?;
@@ -60,8 +65,7 @@ pub(crate) async fn write(
         // Makes the new name durable, where the file system and the folder's permissions allow that. The backup is in place in any case.
         let _ = folder.sync_all().await;
     }
-    bar.finish_and_clear();
-    show(&info, file, options)
+    show(&info, file, options).map_err(Failure::after_change)
 }
 
 /// Ends when the user or the system wants this program to end. From this call on, they do not end it at once.
@@ -98,7 +102,7 @@ pub(crate) async fn restore(
     nodes: &[(&str, AdminClient)],
     file: &Path,
     options: &Options,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     // Opened once: a newer backup may get the file's name meanwhile, and all nodes need the same.
     let mut from = open(file).await?;
     // A file that is no whole backup need not travel.
@@ -106,25 +110,30 @@ pub(crate) async fn restore(
     check_that_all_wait(nodes, file).await?;
     let mut left = nodes;
     while let [(endpoint, node), others @ ..] = left {
-        from.inner.rewind().await.map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-        from.bar.reset();
-        if let Err(error) = node.restore(&mut from).await {
+        if let Err(failure) = send(&mut from, node).await {
             let begun = &nodes[..nodes.len() - left.len()];
-            let problem = format!("node at {endpoint}: {error}");
+            let problem = format!("node at {endpoint}: {}", failure.text);
             if begun.is_empty() {
-                return Err(problem);
+                return Err(Failure { text: problem, ..failure });
             }
             let (begun, rest) = (list(begun), command(file, &list(left)));
-            return Err(format!(
+            return Err(Failure::after_change(format!(
                 "{problem}\nThese have begun with the backup, and keep it: {begun}. Once the node at {endpoint} waits for a backup again: {rest}"
-            ));
+            )));
         }
         if !options.json {
-            print(&format!("The node at {} has begun with the backup.\n", printable(endpoint)))?;
+            print(&format!("The node at {} has begun with the backup.\n", printable(endpoint)))
+                .map_err(Failure::after_change)?;
         }
         left = others;
     }
-    show(&info, file, options)
+    show(&info, file, options).map_err(Failure::after_change)
+}
+
+async fn send(from: &mut Shown<File>, node: &AdminClient) -> Result<(), Failure> {
+    from.inner.rewind().await.map_err(|error| format!("the backup cannot be read again: {error}"))?;
+    from.bar.reset();
+    node.restore(from).await.map_err(Failure::of_change)
 }
 
 /// Makes sure that no node begins while another one cannot. Gives nodes that were just started the time to open their ports.
@@ -218,7 +227,7 @@ fn of_bytes() -> ProgressStyle {
     style.unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
-/// A file whose bytes are counted on a progress bar.
+/// A stream whose bytes are counted on a progress bar.
 struct Shown<T> {
     inner: T,
     bar: ProgressBar,

@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate::{AdminClient, Error, Membership, NodeId, Reach, Role};
 use serde_json::json;
 
+use crate::failure::Failure;
 use crate::options::{Command, Options};
 use crate::print;
 use crate::text::{number, printable};
@@ -15,46 +16,51 @@ use crate::text::{number, printable};
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Makes the change, and prints what is true once it is made.
-pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), String> {
-    let shown = |error: Error| error.to_string();
+pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
     let done = match &options.command {
         Command::Add { id, address, learner } => {
-            admin.add_learner(*id, address).await.map_err(shown)?;
+            admin.add_learner(*id, address).await.map_err(Failure::of_change)?;
             if *learner {
                 format!("Node {id} is a learner.")
             } else {
                 let promoted = catching_up(admin, *id, admin.promote(*id)).await;
                 promoted.map_err(|error| {
-                    format!("node {id} is a learner, and has no vote: {error}; once that is mended, `quorate promote {id}`")
+                    let vote = if error.may_have_happened() { "may have" } else { "has" };
+                    Failure::after_change(format!(
+                        "node {id} is a learner, and {vote} no vote: {error}; once that is mended, `quorate promote {id}`"
+                    ))
                 })?;
                 format!("Node {id} is a member with a vote.")
             }
         }
         Command::Promote { id } => {
-            catching_up(admin, *id, admin.promote(*id)).await.map_err(shown)?;
+            catching_up(admin, *id, admin.promote(*id)).await.map_err(Failure::of_change)?;
             format!("Node {id} has a vote.")
         }
         Command::Remove { id, force } => {
-            let members = admin.members().await.map_err(shown)?;
+            let members = admin.members().await.map_err(|error| {
+                format!("nothing was changed, because the members cannot be read: {error}")
+            })?;
             confirm(after_removal(&members, *id, *force, &out_of_reach(admin).await).as_deref(), options)?;
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
-            removed.map_err(shown)?;
+            removed.map_err(Failure::of_change)?;
             format!("Node {id} is no longer a member. Shut it down.")
         }
         Command::Address { id, address } => {
-            admin.set_address(*id, address).await.map_err(shown)?;
+            admin.set_address(*id, address).await.map_err(Failure::of_change)?;
             format!("The members reach node {id} at {}.", printable(address))
         }
         Command::Transfer { id } => {
-            admin.transfer_leadership(*id).await.map_err(shown)?;
+            admin.transfer_leadership(*id).await.map_err(Failure::of_change)?;
             match id {
                 Some(id) => format!("Node {id} leads."),
                 None => "Another node leads.".to_owned(),
             }
         }
-        other => return Err(format!("{other:?} changes nothing")),
+        other => return Err(format!("{other:?} changes nothing").into()),
     };
     print(&if options.json { format!("{}\n", json!({ "done": done })) } else { format!("{done}\n") })
+        .map_err(Failure::after_change)
 }
 
 /// The nodes that the leader does not reach.

@@ -3,7 +3,9 @@
 mod backup;
 mod change;
 mod credentials;
+mod failure;
 mod options;
+mod paced;
 mod status;
 mod target;
 mod text;
@@ -16,32 +18,37 @@ use clap::{CommandFactory, Parser};
 use quorate::{AdminClient, Membership};
 use serde_json::json;
 
+use failure::Failure;
 use options::{Command, Options};
-use text::printable;
 
 /// How often `watch` shows the status.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// Clears the terminal, and begins at its top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
+/// The exit code of clap for a wrong command line.
+const MISUSED: u8 = 2;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let options = Options::parse();
+    let options = match Options::try_parse() {
+        Ok(options) => options,
+        Err(error) if error.use_stderr() && std::env::args_os().any(|word| word == "--json") => {
+            Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned())
+                .complain(true);
+            return ExitCode::from(MISUSED);
+        }
+        Err(error) => error.exit(),
+    };
     if let Command::Log(command) = &options.command {
         return command.run("quorate log");
     }
-    match run(options).await {
+    match run(&options).await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            complain(&problem);
+        Err(failure) => {
+            failure.complain(options.json);
             ExitCode::FAILURE
         }
     }
-}
-
-/// Prints what went wrong, line by line.
-fn complain(problem: &str) {
-    problem.lines().for_each(|line| eprintln!("quorate: {}", printable(line)));
 }
 
 /// Prints to standard output. A reader that has gone, such as `head`, ends the program without a complaint.
@@ -53,20 +60,20 @@ fn print(text: &str) -> Result<(), String> {
     }
 }
 
-async fn run(options: Options) -> Result<(), String> {
+async fn run(options: &Options) -> Result<(), Failure> {
     if let Command::Completions { shell } = options.command {
         let mut completions = Vec::new();
         clap_complete::generate(shell, &mut Options::command(), "quorate", &mut completions);
-        return print(&String::from_utf8_lossy(&completions));
+        return Ok(print(&String::from_utf8_lossy(&completions))?);
     }
     if let Command::Backup { file, check: true, .. } = &options.command {
-        return backup::check(file, &options).await;
+        return Ok(backup::check(file, options).await?);
     }
     let credentials = options.credentials.read()?;
     let endpoints = options.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|one| !one.is_empty());
     let endpoints: Vec<&str> = endpoints.collect();
     if endpoints.is_empty() {
-        return Err("no node is given; name some with --endpoint HOST:PORT".to_owned());
+        return Err("no node is given; name some with --endpoint HOST:PORT".to_owned().into());
     }
     let client = |endpoints: &[&str]| {
         let endpoints = endpoints.iter().copied();
@@ -77,41 +84,42 @@ async fn run(options: Options) -> Result<(), String> {
         Command::Status | Command::Watch => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
             if options.command == Command::Status {
-                return status::show(&status::look(&nodes).await, &options);
+                return Ok(status::show(&status::look(&nodes).await, options)?);
             }
             loop {
                 let seen = status::look(&nodes).await;
                 if !options.json && io::stdout().is_terminal() {
                     print(CLEAR)?;
                 }
-                status::show(&seen, &options).unwrap_or_else(|problem| complain(&problem));
+                if let Err(problem) = status::show(&seen, options) {
+                    Failure::from(problem).complain(options.json);
+                }
                 tokio::time::sleep(WATCH_EVERY).await;
             }
         }
         Command::Members => {
             let members = admin.members().await.map_err(|error| error.to_string())?;
-            print(&if options.json {
-                format!("{}\n", members_json(&members))
-            } else {
-                status::list(&members)
-            })
+            let text =
+                if options.json { format!("{}\n", members_json(&members)) } else { status::list(&members) };
+            Ok(print(&text)?)
         }
         Command::Snapshot => {
-            let upto = admin.take_snapshot().await.map_err(|error| error.to_string())?;
+            let upto = admin.take_snapshot().await.map_err(Failure::of_change)?;
             print(&if options.json {
                 format!("{}\n", json!({ "snapshot_index": upto.0 }))
             } else {
                 format!("The snapshot covers everything up to entry {upto}.\n")
             })
+            .map_err(Failure::after_change)
         }
         Command::Backup { file, overwrite, local, .. } => {
-            backup::write(&admin, file, *overwrite, *local, &options).await
+            backup::write(&admin, file, *overwrite, *local, options).await
         }
         Command::Restore { file } => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
-            backup::restore(&nodes, file, &options).await
+            backup::restore(&nodes, file, options).await
         }
-        _ => change::make(&admin, &options).await,
+        _ => change::make(&admin, options).await,
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Options {
     pub(crate) cluster: String,
     #[command(flatten)]
     pub(crate) credentials: Credentials,
-    /// Print JSON
+    /// Print JSON, also for errors
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// Do not ask before a change after which the next failure would stop the cluster

@@ -15,6 +15,8 @@ use crate::text::{number, printable, table};
 
 /// The command that the remedies begin with.
 const PROGRAM: &str = "quorate";
+/// So many of a node's warnings are shown.
+const WARNINGS_MAX: usize = 5;
 
 /// What one node says.
 pub(crate) struct Seen<'a> {
@@ -116,7 +118,17 @@ fn describe(answered: &[(&Status, &Result<Duration, String>)]) -> String {
         let remedies: Vec<_> = problem.remedies.iter().map(remedy).collect();
         format!("{}\n{}", printable(&problem.text), table(&remedies, 2))
     }));
+    parts.extend(warnings(best));
     parts.join("\n")
+}
+
+/// The newest warnings of a node. They are no problems, because the node keeps them when their cause is gone.
+fn warnings(status: &Status) -> Option<String> {
+    let earlier = status.notes.len().saturating_sub(WARNINGS_MAX);
+    let more = if earlier > 0 { format!(" ({earlier} more with --json)") } else { String::new() };
+    let mut text = format!("Warnings of node {}, the newest last{more}:\n", status.node);
+    status.notes[earlier..].iter().for_each(|note| text.extend(["  ", &printable(note), "\n"]));
+    (!status.notes.is_empty()).then_some(text)
 }
 
 fn headline(status: &Status) -> String {
