@@ -12,7 +12,7 @@ use quorate::{
     RestoreListener, Secret, StateMachine, Tcp, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use status_page::StatusPageConfig;
+use status_page::{PagePassword, StatusPageConfig};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -53,6 +53,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .secret(Permission::Administer, Secret::from_file("operator.secret")?);
     // A client that knew this one could pose as a member, and write whatever it likes.
     let members = Secret::from_file("members.secret")?;
+    let password = PagePassword::from_file("page.secret")?;
     let log = || FileLog::open(format!("{cluster}/{id}"));
     let mut state = Counter::default();
     if let [_, old] = how {
@@ -67,7 +68,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let _listener =
         ClientListenerConfig::default().open_with_access(clients(id), node.clone(), access).await?;
     let page = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));
-    let _page = page.open(pages(id), node.clone()).await?;
+    let _page = page.password(Some(password)).open(pages(id), node.clone()).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     // Hands over the leadership at the end. If the node fails, so does the process, and a supervisor restarts it.
     Ok(node.run_until(terminate.recv()).await?)

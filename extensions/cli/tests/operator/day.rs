@@ -1,8 +1,9 @@
 //! An operator's day, as `docs/operating.md` tells it, with real processes, while a client counts.
 
 use std::collections::BTreeMap;
-use std::fs::write;
-use std::net::TcpListener;
+use std::fs::{remove_file, write};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio, id};
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::{PATIENCE, QUORATE};
+
 const SECRET: &str = "what the service's clients know";
-/// How long a step may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const PASSWORD: &str = "what-readers-of-the-page-know";
 
 /// The nodes that run, and their folder.
 struct Day {
@@ -42,6 +44,7 @@ impl Day {
         write(folder.path().join("service.secret"), SECRET).unwrap();
         write(folder.path().join("operator.secret"), "what only operators know").unwrap();
         write(folder.path().join("members.secret"), "what only the members know").unwrap();
+        write(folder.path().join("page.secret"), format!("{PASSWORD}\n")).unwrap();
         // Below the ports that the system gives to others.
         let ranges = (0..400).map(|range| 10_000 + 50 * ((id() as u16 + range) % 400));
         let is_free =
@@ -53,13 +56,17 @@ impl Day {
         format!("127.0.0.1:{}", u64::from(self.first_port) + id)
     }
 
+    fn service(&self, cluster: &str, id: u64) -> Command {
+        let program = Path::new(QUORATE).with_file_name("examples").join("service");
+        assert!(program.exists(), "`cargo test -p quorate-cli` builds the example, `--test` does not");
+        let mut service = Command::new(program);
+        service.args([cluster, &id.to_string()]).env("PORT", self.first_port.to_string());
+        service.current_dir(&self.folder).stdin(Stdio::null());
+        service
+    }
+
     fn start(&mut self, cluster: &str, id: u64, how: &[&str]) {
-        let quorate = Path::new(env!("CARGO_BIN_EXE_quorate"));
-        let mut service = Command::new(quorate.with_file_name("examples").join("service"));
-        service.args([cluster, &id.to_string()]).args(how).env("PORT", self.first_port.to_string());
-        let started = service.current_dir(&self.folder).stdin(Stdio::null()).spawn();
-        self.nodes
-            .insert(id, started.expect("`cargo test -p quorate-cli` builds the example, `--test` does not"));
+        self.nodes.insert(id, self.service(cluster, id).args(how).spawn().unwrap());
     }
 
     fn kill(&mut self, id: u64, signal: &str) {
@@ -74,7 +81,7 @@ impl Day {
         let endpoints: Vec<_> = nodes.iter().map(|id| self.address(id + 10)).collect();
         let begun = Instant::now();
         loop {
-            let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            let mut quorate = Command::new(QUORATE);
             quorate
                 .env("QUORATE_ENDPOINTS", endpoints.join(","))
                 .env("QUORATE_SECRET_FILE", "operator.secret");
@@ -88,6 +95,15 @@ impl Day {
             assert!(begun.elapsed() < PATIENCE, "quorate {arguments}: {said}");
             std::thread::sleep(Duration::from_millis(200));
         }
+    }
+
+    /// What the status page of node 1 answers to a request with these headers.
+    fn page(&self, path: &str, headers: &str) -> String {
+        let (mut page, mut answer) = (TcpStream::connect(self.address(21)).unwrap(), String::new());
+        page.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes())
+            .unwrap();
+        page.read_to_string(&mut answer).unwrap();
+        answer
     }
 
     fn client(&self, cluster: &str) -> Client<Sum> {
@@ -123,7 +139,21 @@ fn a_day_loses_nothing() {
     day.start("counters", 4, &["join"]);
     day.quorate(&[1, 2, 3], &format!("add 4 {}", day.address(4)), "Node 4 is a member with a vote.");
 
+    for path in ["/", "/status.json", "/metrics"] {
+        let refused = day.page(path, "");
+        assert!(refused.starts_with("HTTP/1.1 401") && !refused.contains("counters"), "{refused}");
+        assert!(day.page(path, &format!("Authorization: Bearer {PASSWORD}\r\n")).starts_with("HTTP/1.1 200"));
+    }
+    assert!(day.page("/health", "").starts_with("HTTP/1.1 200"));
+
     day.kill(2, "-KILL");
+    for told in [
+        &format!("{}  out of reach", day.address(2)),
+        &format!("Node 2 does not answer at {}", day.address(2)),
+        "It is gone for good:         quorate remove 2\n",
+    ] {
+        day.quorate(&[1, 2, 3, 4], "status", told);
+    }
     day.quorate(&[1, 3, 4], "remove 2 --yes", "");
     day.start("counters", 5, &["join"]);
     day.quorate(&[1, 3, 4], &format!("add 5 {}", day.address(5)), "Node 5 is a member with a vote.");
@@ -150,4 +180,19 @@ fn a_day_loses_nothing() {
     day.quorate(&[1, 2, 3], "status", "No problems.");
     let restored = runtime.block_on(async { day.client("counters-2").query(&()).await.unwrap() });
     assert!(before > 0 && (before..=counted).contains(&restored), "{before}, {restored}, {counted}");
+}
+
+#[test]
+fn the_service_does_not_start_without_a_password_for_its_page() {
+    let day = Day::begin();
+    let refusal = || {
+        let ended = day.service("counters", 1).output().unwrap();
+        assert!(!ended.status.success());
+        String::from_utf8(ended.stderr).unwrap()
+    };
+    let file = day.folder.path().join("page.secret");
+    write(&file, " \n").unwrap();
+    assert!(refusal().contains("cannot read the page's password from page.secret: it is empty"));
+    remove_file(file).unwrap();
+    assert!(refusal().contains("cannot read the page's password from page.secret: No such file"));
 }

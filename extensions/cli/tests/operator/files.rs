@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, copy, sink};
 
 use crate::{SECRET, cluster, quorate};
 
-const ANY: &str = "127.0.0.1:0";
+pub(crate) const ANY: &str = "127.0.0.1:0";
 const NOWHERE: &str = "127.0.0.1:1";
 
 #[tokio::test]
@@ -77,12 +77,12 @@ fn a_backup_that_is_killed_is_in_nobodys_way() {
     }
 }
 
-async fn waiting(address: &str) -> RestoreListener {
+pub(crate) async fn waiting(address: &str) -> RestoreListener {
     let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     RestoreListener::open(address, "counters-2", access).await.unwrap()
 }
 
-async fn begins(listener: RestoreListener) {
+pub(crate) async fn begins(listener: RestoreListener) {
     let read = async |mut backup| {
         copy(&mut backup, &mut sink()).await.unwrap();
         Ok(())

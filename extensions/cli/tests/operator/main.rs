@@ -2,23 +2,40 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod changes;
 mod day;
 mod files;
+mod json;
+mod listeners;
+mod status;
+mod terminal;
 
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
+use std::time::{Duration, Instant};
 
 use quorate::{
     ClientAccess, ClientListener, ClientListenerConfig, FileLog, ListenerTls, LocalNetwork, MemoryLog,
     NewCluster, Node, Permission, Raft, RestoreListener, Secret, restore_backup,
 };
 use rcgen::{CertificateParams, KeyPair};
+use tempfile::NamedTempFile;
 use tests::sum::Sum;
+use tokio::process::Command;
+use tokio::time::sleep;
 
 const SECRET: &str = "a secret of operators";
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+/// How long a step may take on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+type Nodes = Vec<(Node<Sum>, ClientListener)>;
 
 /// Three members, and a fourth node that waits to be added, each with a client listener.
-async fn cluster() -> Vec<(Node<Sum>, ClientListener)> {
-    let network = LocalNetwork::new();
+async fn cluster() -> Nodes {
+    cluster_on(&LocalNetwork::new()).await
+}
+
+async fn cluster_on(network: &LocalNetwork) -> Nodes {
     let mut nodes = Vec::new();
     for id in 1..=4 {
         let builder = Node::builder("counters", id, [1, 2, 3], Sum::default())
@@ -34,23 +51,58 @@ async fn cluster() -> Vec<(Node<Sum>, ClientListener)> {
     nodes
 }
 
+fn endpoints(nodes: &[(Node<Sum>, ClientListener)]) -> String {
+    nodes.iter().map(|(_, listener)| listener.local_addr().to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// A program in the environment of an operator, and the file with the secret, which must outlive it.
+fn of_operator(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
+    let secret = NamedTempFile::new().unwrap();
+    std::fs::write(secret.path(), SECRET).unwrap();
+    let mut command = Command::new(program);
+    command.env("QUORATE_ENDPOINTS", endpoints).env("QUORATE_SECRET_FILE", secret.path());
+    command.stdin(Stdio::null()).kill_on_drop(true);
+    (command, secret)
+}
+
+/// Runs the program to its end, and returns its exit code, its standard output and its standard error.
+async fn streams(endpoints: &str, arguments: &str) -> (i32, [String; 2]) {
+    let (mut command, _secret) = of_operator(QUORATE, endpoints);
+    let Output { status, stdout, stderr } = command.args(arguments.split(' ')).output().await.unwrap();
+    (status.code().unwrap(), [stdout, stderr].map(|text| String::from_utf8(text).unwrap()))
+}
+
 /// Runs the program to its end, and returns its exit code and what it printed.
 async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
-    let secret = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(secret.path(), SECRET).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.env("QUORATE_ENDPOINTS", endpoints).env("QUORATE_SECRET_FILE", secret.path());
-    command.args(arguments.split(' ')).stdin(Stdio::null());
-    let ended = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
-    let Output { status, stdout, stderr } = ended.unwrap();
-    (status.code().unwrap(), [stdout, stderr].map(|text| String::from_utf8(text).unwrap()).concat())
+    let (code, streams) = streams(endpoints, arguments).await;
+    (code, streams.concat())
+}
+
+/// Runs the program until it prints this: on a busy machine an election may come in between.
+async fn until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
+    let begun = Instant::now();
+    loop {
+        let (code, said) = quorate(endpoints, arguments).await;
+        if said.contains(wanted) {
+            return (code, said);
+        }
+        assert!(begun.elapsed() < PATIENCE, "quorate {arguments}: {said}");
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn wait_for(what: &str, holds: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
 }
 
 #[tokio::test]
 async fn an_operators_day() {
     let nodes = cluster().await;
-    let endpoints = nodes[..3].iter().map(|(_, listener)| listener.local_addr().to_string());
-    let endpoints = endpoints.collect::<Vec<_>>().join(",");
+    let endpoints = endpoints(&nodes[..3]);
     let run = async |arguments: &str| quorate(&endpoints, arguments).await;
 
     let (code, status) = run("status").await;
@@ -168,4 +220,35 @@ async fn a_backup_begins_a_new_cluster() {
     assert!(code == 0 && json.starts_with('{'), "{json}");
     let (code, refused) = quorate("", &format!("log verify {path}")).await;
     assert!(code == 2 && refused.starts_with("quorate log: "), "{refused}");
+}
+
+#[tokio::test]
+async fn a_local_backup_needs_no_leader() {
+    let network = LocalNetwork::new();
+    let nodes = cluster_on(&network).await;
+    let applied = nodes[0].0.take_snapshot().await.unwrap();
+    network.isolate(1);
+    wait_for("node 1 has no leader", || nodes[0].0.known_leader().is_none()).await;
+    let (address, folder) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
+    let backup = format!("backup {}", folder.path().join("counters").display());
+
+    let (code, refused) = quorate(&address, &backup).await;
+    assert!(code == 1 && refused.contains("--local backs up without a leader"), "{refused}");
+    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
+    let (code, told) = quorate(&address, &format!("{backup} --local")).await;
+    assert_eq!(code, 0, "{told}");
+    let checked = json::printed("", &format!("{backup} --check")).await;
+    assert!(checked["index"].as_u64() >= Some(applied.0), "{checked}");
+}
+
+#[tokio::test]
+async fn a_shell_completes_commands_and_options() {
+    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
+        let (code, script) = quorate("", &format!("completions {shell}")).await;
+        assert!(code == 0 && script.contains("promote") && script.contains("learner"), "{shell}: {script}");
+    }
+    let complete = r#"source <("$0" completions bash); COMP_WORDS=(quorate remove --fo) COMP_CWORD=2
+        _quorate quorate --fo remove; echo "${COMPREPLY[@]}""#;
+    let completed = Command::new("bash").args(["-c", complete, QUORATE]).output().await.unwrap();
+    assert_eq!(completed.stdout, b"--force\n", "{completed:?}");
 }

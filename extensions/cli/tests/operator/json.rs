@@ -1,0 +1,101 @@
+//! `--json`: what programs read, of results and of errors.
+
+use quorate::{BackupError, BackupUpload};
+use serde_json::{Value, from_str, json};
+use tokio::io::{copy, sink};
+use tokio::sync::Notify;
+
+use crate::files::{ANY, begins, waiting};
+use crate::{cluster, endpoints, streams, until, wait_for};
+
+/// What a command that succeeds prints: one value, and nothing else.
+pub(crate) async fn printed(endpoints: &str, arguments: &str) -> Value {
+    let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
+    assert_eq!((code, error.as_str()), (0, ""), "{arguments}");
+    from_str(&out).unwrap()
+}
+
+/// The exit code of a command that fails for this reason, and whether its change may have happened.
+async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
+    let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
+    assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
+    let error: Value = from_str(&error).unwrap();
+    assert!(error["error"].as_str().unwrap().contains(reason), "{error}");
+    (code, error["may_have_happened"].as_bool().unwrap())
+}
+
+#[tokio::test]
+async fn results_are_json() {
+    let nodes = cluster().await;
+    let endpoints = endpoints(&nodes[..3]);
+    let value = async |arguments: &str, field: &str| {
+        let (code, said) = until(&endpoints, &format!("{arguments} --json"), &format!("\"{field}\":")).await;
+        assert_eq!(code, 0, "{said}");
+        from_str::<Value>(&said).unwrap()
+    };
+    assert_eq!(
+        value("add 4 127.0.0.1:7004 --learner", "done").await,
+        json!({ "done": "Node 4 is a learner." })
+    );
+    let members = value("members", "votes").await;
+    assert_eq!((&members[0]["node"], &members[0]["votes"]), (&json!("1"), &json!(true)));
+    assert_eq!(members[3], json!({ "node": "4", "address": "127.0.0.1:7004", "votes": false }));
+    for change in ["address 4 127.0.0.1:7014", "promote 4", "transfer 2", "remove 4 --yes"] {
+        assert!(value(change, "done").await["done"].is_string());
+    }
+    let snapshot = value("snapshot", "snapshot_index").await["snapshot_index"].as_u64().unwrap();
+    wait_for("the status has the snapshot", || nodes[0].0.status().snapshot.0 == snapshot).await;
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("counters").display().to_string();
+    let backup = value(&format!("backup {file}"), "checksum").await;
+    let listener = waiting(ANY).await;
+    let (address, restore) = (listener.local_addr().to_string(), format!("restore {file}"));
+    assert_eq!(tokio::join!(printed(&address, &restore), begins(listener)).0, backup);
+}
+
+#[tokio::test]
+async fn a_refusal_did_not_happen() {
+    let nodes = cluster().await;
+    let endpoints = endpoints(&nodes[..3]);
+    assert_eq!(failed(&endpoints, "promote 9", "it did not happen").await, (1, false));
+    assert_eq!(failed(&endpoints, "--secret-file /nowhere status", "/nowhere").await, (1, false));
+    assert_eq!(failed(&endpoints, "restore /nowhere", "cannot be read").await, (1, false));
+    assert_eq!(failed(&endpoints, "remove node-3", "a node's ID is a number").await, (2, false));
+
+    // The status of each node stays one value, beside the error.
+    let (code, [out, error]) = streams(&endpoints, "--cluster others status --json").await;
+    assert_eq!((code, from_str::<Value>(&out).unwrap().as_array().unwrap().len()), (1, 3));
+    assert_eq!(from_str::<Value>(&error).unwrap()["may_have_happened"], false);
+}
+
+#[tokio::test]
+async fn a_restore_says_whether_a_node_may_have_begun() {
+    let nodes = cluster().await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("counters").display().to_string();
+    until(&endpoints(&nodes[..3]), &format!("backup {file}"), "checksum").await;
+    let restore = format!("restore {file}");
+
+    let [refuses, agrees, dies] = [waiting(ANY).await, waiting(ANY).await, waiting(ANY).await];
+    let [refusing, agreeing, dying] = [&refuses, &agrees, &dies].map(|node| node.local_addr().to_string());
+    tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
+    assert_eq!(failed(&refusing, &restore, "this is no backup").await, (1, false));
+
+    tokio::spawn(begins(agrees));
+    assert_eq!(failed(&format!("{agreeing},{refusing}"), &restore, "These have begun").await, (1, true));
+
+    let has_all = Notify::new();
+    let receiving = dies.restore(async |mut backup: BackupUpload| {
+        copy(&mut backup, &mut sink()).await.unwrap();
+        has_all.notify_one();
+        std::future::pending().await
+    });
+    let death = async {
+        tokio::select! {
+            () = receiving => {}
+            () = has_all.notified() => {}
+        }
+    };
+    assert_eq!(tokio::join!(failed(&dying, &restore, "the outcome is unknown"), death).0, (1, true));
+}

@@ -1,0 +1,129 @@
+//! What listeners tell an operator in the log: that they are open to strangers, and that a request has panicked.
+
+use quorate::{
+    ApplyContext, ClientAccess, ClientListenerConfig, ClientReply, ClientRequest, Endpoint, Error, Node,
+    Payload, Permission, Queryable, Raft, ReadLevel, Remote, RestoreListener, Secret, StateMachine, local,
+    snapshot_with_serde,
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tempfile::NamedTempFile;
+use tests::sum::Sum;
+use tokio::time::timeout;
+use tracing::subscriber::{DefaultGuard, set_default};
+
+use crate::{PATIENCE, SECRET};
+
+/// What this thread logs, and so all tasks of a test.
+struct Log {
+    file: NamedTempFile,
+    _logging: DefaultGuard,
+}
+
+impl Log {
+    fn begin() -> Self {
+        let file = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        Self { file, _logging: set_default(subscriber) }
+    }
+
+    fn count(&self, level: &str, words: &str) -> usize {
+        let lines = std::fs::read_to_string(&self.file).unwrap();
+        lines.lines().filter(|line| line.contains(level) && line.contains(words)).count()
+    }
+}
+
+fn alone<S: StateMachine + Default>() -> Node<S> {
+    let [node] = local::cluster_with::<Raft, _, 1>(S::default, &quorate::Options::default()).unwrap();
+    node
+}
+
+#[tokio::test]
+async fn a_listener_that_strangers_can_use_warns_at_every_start() {
+    let (log, node) = (Log::begin(), alone::<Sum>());
+    let warnings = || log.count("WARN", "need neither secret nor certificate");
+    let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let open = || ClientAccess::default().anonymous(Permission::Administer);
+    // Whether a client listener warns, and whether a restore listener does, which hears only those who may administer.
+    for (address, access, warns) in [
+        ("0.0.0.0:0", ClientAccess::default(), [true, false]),
+        ("0.0.0.0:0", open(), [true, true]),
+        ("0.0.0.0:0", open(), [true, true]),
+        ("0.0.0.0:0", closed().anonymous(Permission::Write), [true, false]),
+        ("0.0.0.0:0", closed(), [false, false]),
+        ("127.0.0.1:0", open(), [false, false]),
+    ] {
+        let before = warnings();
+        let config = ClientListenerConfig::default();
+        let clients = config.open_with_access(address, node.clone(), access.clone()).await.unwrap();
+        let between = warnings();
+        let operators = RestoreListener::open(address, "counters", access.clone()).await.unwrap();
+        assert_eq!([between - before, warnings() - between], warns.map(usize::from), "{address}, {access:?}");
+        for (address, warns) in [clients.local_addr(), operators.local_addr()].into_iter().zip(warns) {
+            assert!(!warns || log.count("WARN", &format!("at {address}: whoever reaches it")) > 0);
+        }
+    }
+}
+
+/// A service whose query says where it is to panic.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Buggy;
+
+#[derive(Serialize)]
+struct Query(String);
+
+#[derive(Deserialize)]
+struct Answer(String);
+
+impl<'de> Deserialize<'de> for Query {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        String::deserialize(from)
+            .inspect(|place| assert!(place != "decoder", "a bug in the decoder"))
+            .map(Self)
+    }
+}
+
+impl Serialize for Answer {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        assert!(self.0 != "encoder", "a bug in the encoder");
+        self.0.serialize(to)
+    }
+}
+
+impl StateMachine for Buggy {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+    snapshot_with_serde!();
+}
+
+impl Queryable for Buggy {
+    type Query = Query;
+    type Answer = Answer;
+
+    fn query(&self, Query(place): Query) -> Answer {
+        assert!(place != "query", "a bug in the query");
+        Answer(place)
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_panics_is_refused_and_logged_and_the_next_is_served() {
+    let (log, node) = (Log::begin(), alone::<Buggy>());
+    let listener = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
+    let remote = Remote::new("local", listener.local_addr().to_string());
+    let ask = async |place: &str| loop {
+        let query = Payload::into_bytes(place.to_owned()).unwrap();
+        match remote.ask(ClientRequest::Query { level: ReadLevel::Linearizable, query }).await {
+            Err(error) if matches!(error, Error::NoLeader { .. }) || error.is_unreachable() => {}
+            answer => break answer,
+        }
+    };
+    for place in ["decoder", "query", "encoder"] {
+        let answer = timeout(PATIENCE, ask(place)).await.unwrap();
+        assert_eq!(answer, Err(Error::Refused { reason: "the read panicked".to_owned() }), "{place}");
+        assert_eq!(log.count("ERROR", &format!("node 1 panicked: a bug in the {place}")), 1, "{place}");
+        assert!(matches!(ask("nowhere").await, Ok(ClientReply::Query(_))));
+    }
+}

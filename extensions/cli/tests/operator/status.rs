@@ -1,0 +1,53 @@
+//! The warnings in the status, and the status as it changes.
+
+use std::process::Stdio;
+
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
+
+use crate::{PATIENCE, QUORATE, cluster, endpoints, of_operator, until, wait_for};
+
+const SUSPICION: &str = "node 3 at 10.0.0.3:7000 is suspected to be dead: silent for 10 s";
+
+#[tokio::test]
+async fn the_newest_warnings_of_the_leader_are_shown_and_are_no_problems() {
+    let nodes = cluster().await;
+    let endpoints = endpoints(&nodes[..3]);
+    for (node, _) in &nodes[..3] {
+        (1..=5).for_each(|step| node.note(format!("step {step} of node {}", node.id())));
+        node.note(format!("{SUSPICION}\x1b[2J\nNo problems?"));
+        wait_for("the notes", || node.status().notes.iter().any(|note| note.starts_with(SUSPICION))).await;
+    }
+    let (code, status) = until(&endpoints, "status", "No problems.\n").await;
+    let leader = status.split(' ').nth(1).unwrap();
+    let (_, warnings) =
+        status.split_once(&format!("\n\nWarnings of node {leader}, the newest last (")).expect(&status);
+    let warnings: Vec<_> = warnings.lines().skip(1).collect();
+    assert_eq!((code, warnings.len()), (0, 5), "{status}");
+    // A node on a busy machine may have added warnings of its own.
+    let newest = [format!("  step 5 of node {leader}"), format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?")];
+    assert!(warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"), "{status}");
+}
+
+#[tokio::test]
+async fn watch_shows_what_changes_until_its_reader_has_gone() {
+    let nodes = cluster().await;
+    for (arguments, each_time) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {
+        let (mut command, _secret) = of_operator(QUORATE, &endpoints(&nodes[..1]));
+        let mut watch = command.args(arguments.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+        let mut shows = async |wanted: &str| loop {
+            let line = lines.next_line().await.unwrap().unwrap();
+            assert!(!line.contains('\x1b'), "only a terminal is cleared");
+            if line.contains(wanted) {
+                break;
+            }
+        };
+        timeout(PATIENCE, shows(each_time)).await.unwrap();
+        let news = format!("news for {arguments}.");
+        nodes[0].0.note(news.clone());
+        timeout(PATIENCE, shows(&news)).await.unwrap();
+        drop(lines);
+        assert!(timeout(PATIENCE, watch.wait()).await.unwrap().unwrap().success());
+    }
+}

@@ -1,0 +1,120 @@
+//! What only a terminal gets: questions and progress bars. `script` of util-linux provides the terminal.
+
+use std::process::Stdio;
+
+use quorate::{LocalNetwork, NodeId};
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Child;
+use tokio::time::timeout;
+
+use crate::{PATIENCE, QUORATE, cluster, cluster_on, endpoints, of_operator, wait_for};
+
+/// The program on a terminal.
+struct Terminal {
+    script: Child,
+    shown: Vec<u8>,
+    _secret: NamedTempFile,
+}
+
+/// Whether there is a terminal to be had. Otherwise says that this test is skipped.
+fn is_there(test: &str) -> bool {
+    let version = std::process::Command::new("script").arg("--version").output();
+    let is_there =
+        version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("util-linux"));
+    if !is_there {
+        println!("skipped: {test}: `script` of util-linux is not installed");
+    }
+    is_there
+}
+
+impl Terminal {
+    fn run(endpoints: &str, arguments: &str) -> Self {
+        let (mut script, secret) = of_operator("script", endpoints);
+        script.args([
+            "--quiet",
+            "--return",
+            "--command",
+            &format!("exec \"$PROGRAM\" {arguments}"),
+            "/dev/null",
+        ]);
+        script.env("PROGRAM", QUORATE).env("SHELL", "/bin/sh").env("TERM", "xterm").env_remove("NO_COLOR");
+        let script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        Self { script, shown: Vec::new(), _secret: secret }
+    }
+
+    /// Waits until it shows this. `false` if the program ends before.
+    async fn shows(&mut self, wanted: &str) -> bool {
+        let screen = self.script.stdout.as_mut().unwrap();
+        let reading = async {
+            while !String::from_utf8_lossy(&self.shown).contains(wanted) {
+                if screen.read_buf(&mut self.shown).await.unwrap() == 0 {
+                    return false;
+                }
+            }
+            true
+        };
+        let shows = timeout(PATIENCE, reading).await;
+        shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.shown)))
+    }
+
+    /// Runs the program until it shows this: on a busy machine an election may come in between.
+    async fn showing(endpoints: &str, arguments: &str, wanted: &str) -> Self {
+        let mut shown = Vec::new();
+        for _ in 0..10 {
+            let mut terminal = Self::run(endpoints, arguments);
+            if terminal.shows(wanted).await {
+                return terminal;
+            }
+            shown = terminal.shown;
+        }
+        panic!("no {wanted:?} in {}", String::from_utf8_lossy(&shown));
+    }
+
+    async fn enter(&mut self, line: &str) {
+        self.script.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_risky_removal_is_made_after_a_yes_only() {
+    if !is_there("a_risky_removal_is_made_after_a_yes_only") {
+        return;
+    }
+    let nodes = cluster().await;
+    let endpoints = endpoints(&nodes[..2]);
+    let asked =
+        async || Terminal::showing(&endpoints, "remove 3", "stops the cluster. Continue? [y/N] ").await;
+    for answer in ["", "n"] {
+        let mut terminal = asked().await;
+        terminal.enter(answer).await;
+        assert!(terminal.shows("quorate: nothing was changed").await);
+        assert_eq!(terminal.script.wait().await.unwrap().code(), Some(1));
+        assert!(nodes[0].0.status().membership.is_voter(NodeId(3)));
+    }
+    for _ in 0..10 {
+        let mut terminal = asked().await;
+        terminal.enter("y").await;
+        if !terminal.shows("it did not happen").await {
+            break;
+        }
+    }
+    wait_for("node 3 is removed", || !nodes[0].0.status().membership.contains(NodeId(3))).await;
+}
+
+#[tokio::test]
+async fn long_work_shows_its_progress() {
+    if !is_there("long_work_shows_its_progress") {
+        return;
+    }
+    let network = LocalNetwork::new();
+    let nodes = cluster_on(&network).await;
+    let (endpoints, folder) = (endpoints(&nodes[..3]), tempfile::tempdir().unwrap());
+    let backup = format!("backup {}", folder.path().join("counters").display());
+    let mut terminal = Terminal::showing(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
+    assert!(terminal.shows("backup of cluster counters").await);
+
+    network.isolate(4);
+    let mut terminal = Terminal::showing(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;
+    assert!(terminal.shows("node 4 catches up").await);
+}
