@@ -39,13 +39,24 @@ struct Told {
 struct Latency {
     whole: Histogram<u64>,
     lap: Histogram<u64>,
+    /// The longest time between two ticks. The clients share the only thread of the runtime with the node's own task, so they notice
+    /// whenever that stands still.
+    standstill: Duration,
+}
+
+/// What the clients have seen, in milliseconds.
+pub(crate) struct Seen {
+    pub(crate) p99: f64,
+    pub(crate) slowest: f64,
+    pub(crate) standstill: f64,
 }
 
 impl Load {
     /// Begins to overwrite values, on the current runtime. What a write took counts from when it was due.
     pub(crate) fn begin(node: Node<Store>, per_second: u64, state: State) -> Result<Self, Failure> {
         let histogram = || Histogram::new_with_bounds(1, 120_000_000, 3);
-        let latency = Mutex::new(Latency { whole: histogram()?, lap: histogram()? });
+        let latency =
+            Mutex::new(Latency { whole: histogram()?, lap: histogram()?, standstill: Duration::ZERO });
         let told = Arc::new(Told { ends: AtomicBool::new(false), written: AtomicU64::new(0), latency });
         Ok(Self { writer: tokio::spawn(write(node, per_second, state, Arc::clone(&told))), told })
     }
@@ -63,15 +74,17 @@ impl Load {
         p99
     }
 
-    /// The p99 of all writes, in milliseconds, once the last one is answered.
-    pub(crate) async fn end(self) -> Result<f64, Failure> {
+    /// Of all writes, once the last one is answered.
+    pub(crate) async fn end(self) -> Result<Seen, Failure> {
         self.told.ends.store(true, Ordering::Relaxed);
         self.writer.await?;
         let latency = self.told.latency.lock().unwrap_or_else(PoisonError::into_inner);
         if latency.whole.is_empty() {
             return Err("nothing was written".into());
         }
-        Ok(p99_ms(&latency.whole))
+        let [slowest, standstill] = [Duration::from_micros(latency.whole.max()), latency.standstill]
+            .map(|time| time.as_secs_f64() * 1000.0);
+        Ok(Seen { p99: p99_ms(&latency.whole), slowest, standstill })
     }
 }
 
@@ -83,10 +96,12 @@ fn p99_ms(latency: &Histogram<u64>) -> f64 {
 async fn write(node: Node<Store>, per_second: u64, state: State, told: Arc<Told>) {
     let begin = Instant::now();
     let (mut due, mut owed, mut running) = (begin, 0, JoinSet::new());
-    let mut number = 0_u64;
+    let (mut number, mut ticked, mut standstill) = (0_u64, begin, Duration::ZERO);
     while !told.ends.load(Ordering::Relaxed) {
         due += TICK;
         sleep_until(due).await;
+        standstill = standstill.max(ticked.elapsed());
+        ticked = Instant::now();
         owed += per_second;
         let write = |_| {
             // Knuth's generator for 64 bits; its upper ones are the random ones.
@@ -109,5 +124,6 @@ async fn write(node: Node<Store>, per_second: u64, state: State, told: Arc<Told>
         });
         while running.try_join_next().is_some() {}
     }
+    told.latency.lock().unwrap_or_else(PoisonError::into_inner).standstill = standstill.max(ticked.elapsed());
     while running.join_next().await.is_some() {}
 }

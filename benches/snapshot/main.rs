@@ -9,7 +9,10 @@
 //! Only the leader takes snapshots, for the members of this cluster share one disk, as those of others do not. By default the
 //! state has 64 MiB; the goal is about 1 GiB: `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate 0` sends as fast as it
 //! goes, `--value` is how long a value is.
+//!
+//! With `--backup` the leader is [backed up](backup) instead.
 
+mod backup;
 #[allow(dead_code, unreachable_pub, reason = "the store is all of it; what serves it is not")]
 #[path = "../../examples/kv/command.rs"]
 mod command;
@@ -28,6 +31,8 @@ mod integer;
 mod keyspace;
 mod load;
 mod member;
+#[path = "../../extensions/cli/src/paced.rs"]
+mod paced;
 mod process;
 #[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
 #[path = "../../examples/kv/snapshot.rs"]
@@ -68,6 +73,7 @@ impl Plan {
 fn main() -> Result<(), Failure> {
     match benches::process::arguments() {
         Some(arguments) => process::run(&arguments),
+        None if std::env::args().any(|argument| argument == "--backup") => backup::measure(&Plan::parse()?),
         None => measure(&Plan::parse()?),
     }
 }

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::{
-    ApplyContext, CompactionPolicy, FileLog, Index, LogTime, Node, NodeId, Options, Raft, ReadLevel,
-    Snapshot, StateMachine, Tcp, TcpOptions,
+    ApplyContext, ClientAccess, ClientListener, ClientListenerConfig, CompactionPolicy, FileLog, Index,
+    LogTime, Node, NodeId, Options, Permission, Queryable, Raft, ReadLevel, Snapshot, StateMachine, Tcp,
+    TcpOptions,
 };
 use tokio::time::sleep;
 
 use crate::command::{Command, Step};
-use crate::load::Load;
+use crate::load::{Load, Seen};
 use crate::state::State;
 use crate::store::Store;
 use benches::Failure;
@@ -39,7 +40,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
                     ..CompactionPolicy::default()
                 };
                 let node = start(id.parse()?, Path::new(folder), rate.parse()?, policy, how, peers).await?;
-                Orders { node, load: None }.take().await
+                Orders { node, load: None, listener: None }.take().await
             })
         }
         _ => Err("no such process".into()),
@@ -91,10 +92,19 @@ async fn start(
     Ok(builder.start()?)
 }
 
+/// A client listener needs it. Here it serves backups only.
+impl Queryable for Store {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
 /// A member that takes orders.
 struct Orders {
     node: Node<Store>,
     load: Option<Load>,
+    listener: Option<ClientListener>,
 }
 
 impl Orders {
@@ -132,7 +142,26 @@ impl Orders {
             }
             ["lap"] => self.load.as_ref().map_or(0.0, Load::lap).to_string(),
             ["written"] => self.load.as_ref().map_or(0, Load::written).to_string(),
-            ["end"] => self.load.take().ok_or("there is no load")?.end().await?.to_string(),
+            ["end"] => {
+                let Seen { p99, slowest, standstill } =
+                    self.load.take().ok_or("there is no load")?.end().await?;
+                format!("{p99} {slowest} {standstill}")
+            }
+            ["listen"] => {
+                let access = ClientAccess::default().anonymous(Permission::Administer);
+                let listener = ClientListenerConfig::default().open_with_access(
+                    "127.0.0.1:0",
+                    self.node.clone(),
+                    access,
+                );
+                self.listener.insert(listener.await?).local_addr().to_string()
+            }
+            ["take"] => {
+                // Without a new entry the last snapshot would do.
+                self.propose(Step::Delete(Vec::new()).into()).await;
+                self.node.take_snapshot().await?.to_string()
+            }
+            ["term"] => status.generation.round.to_string(),
             ["add", id, address] => {
                 self.node.add_learner(id.parse::<u64>()?, address).await?;
                 "added".to_owned()
