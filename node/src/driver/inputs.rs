@@ -112,11 +112,16 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Collects new events, and returns whether there are any. `log` is passed only if it may have news: while nothing is being written it
-    /// has none, and need not wake the task.
-    pub(crate) fn poll(&mut self, transport: &mut impl Transport, log: Option<&mut impl LogStorage>) -> bool {
+    /// has none, and need not wake the task. `transport` is passed only if frames are wanted.
+    pub(crate) fn poll(
+        &mut self,
+        mut transport: Option<&mut impl Transport>,
+        log: Option<&mut impl LogStorage>,
+    ) -> bool {
         let was_abandoned = self.abandoned;
         self.poll_handles();
         while self.arrivals.len() < INTAKE_MAX
+            && let Some(transport) = &mut transport
             && let Poll::Ready(arrival) = self.readiness.transport.ask(|cx| transport.poll_arrival(cx))
         {
             self.arrivals.push(arrival);
@@ -221,7 +226,7 @@ mod tests {
         let (handles, worker, chunks) = (Budget::channel(0), unbounded_channel(), unbounded_channel());
         let mut inputs = Inputs::<Idle>::new(handles.2, handles.0, worker.1, chunks.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut comes = |inputs: &mut Inputs<Idle>| inputs.poll(&mut transport, None::<&mut MemoryLog>);
+        let mut comes = |inputs: &mut Inputs<Idle>| inputs.poll(Some(&mut transport), None::<&mut MemoryLog>);
         for _ in 0..2 {
             assert!(!comes(&mut inputs));
             let range = Index(1)..Index(2);

@@ -86,7 +86,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         for _ in 0..ROUNDS_MAX {
             // A log that writes nothing has nothing to report, unless it waits for room.
             let tells = self.replica.is_writing() || self.log.room() != Room::Ample;
-            let came = self.inputs.poll(&mut self.transport, tells.then_some(&mut self.log));
+            // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
+            let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
+            let came = self.inputs.poll(transport, tells.then_some(&mut self.log));
             if !came && !again {
                 if self.replica.has_news() {
                     self.yield_once(cx);

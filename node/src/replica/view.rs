@@ -41,6 +41,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.writes.is_writing()
     }
 
+    /// Whether so much waits for the log that no further frames should be taken in.
+    pub(crate) fn is_log_behind(&self) -> bool {
+        self.log.writes.is_behind()
+    }
+
     /// Whether peers still lack what the next entries would carry at no cost, such as the commit index. See [`Engine::has_news`].
     pub fn has_news(&self) -> bool {
         self.stopped.is_none() && self.engine.has_news()
