@@ -38,6 +38,7 @@ impl RequestBudget {
 
 /// The budget of answers that clients have not read yet. They are in memory already, so none waits for room: an answer gets a share or is
 /// dropped. One half is for small answers, so that clients that read theirs are not affected by large ones that stay unread.
+#[derive(Clone)]
 pub(crate) struct AnswerBudget {
     pub(crate) bytes_max: usize,
     small: Arc<AtomicUsize>,

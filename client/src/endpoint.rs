@@ -101,19 +101,25 @@ pub(crate) async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request)
             let (index, answer) = node.propose_in_session(op, command).await?;
             Ok(Reply::Session(index, answer))
         }
-        Request::Query { level, query } => {
-            let query = S::Query::decode(query).map_err(|error| Error::Refused {
-                reason: format!("the question does not decode: {error}"),
-            })?;
-            // The node would catch a panic, too, but tell only the client.
-            let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| encode(&machine.query(query))));
-            let answer = node.read_at(level, read).await?.unwrap_or_else(|panic| {
-                log_panic(&format!("a client's query on node {}", node.id()), &*panic);
-                Err(Error::Refused { reason: READ_PANICKED.to_owned() })
-            });
-            answer.map(Reply::Query)
-        }
+        Request::Query { level, query } => run_query(node, level, query, Ok).await.map(Reply::Query),
     }
+}
+
+/// Runs a query, and gives the answer to `keep` before the node runs the next one.
+pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
+    node: &Node<S, D>,
+    level: ReadLevel,
+    query: Bytes,
+    keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let query = S::Query::decode(query)
+        .map_err(|error| Error::Refused { reason: format!("the question does not decode: {error}") })?;
+    // The node would catch a panic, too, but tell only the client.
+    let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
+    node.read_at(level, read).await?.unwrap_or_else(|panic| {
+        log_panic(&format!("a client's query on node {}", node.id()), &*panic);
+        Err(Error::Refused { reason: READ_PANICKED.to_owned() })
+    })
 }
 
 /// The byte form of a command, a query or an answer.

@@ -29,7 +29,7 @@ use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
-use crate::endpoint::{READ_PANICKED, Reply, Request, answer};
+use crate::endpoint::{READ_PANICKED, Reply, Request, answer, run_query};
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
 use crate::options::ClientPortOptions;
@@ -188,12 +188,18 @@ async fn take_requests<S: Queryable, D: 'static>(
         under_way.spawn(async move {
             let only_reads = needed(&call) == Permission::Read;
             let serving = async {
-                let answered = answered(&shared, (number, call), permission, &replies).await;
+                let (answered, counted) = answered(&shared, (number, call), permission, &replies).await;
                 // Released now, because a client that does not read must not delay the requests of others.
                 drop(share);
                 let unled = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
                 let reason = if unled { shared.node.status().why_no_leader() } else { None };
-                outgoing(number, only_reads, answered, &reason.unwrap_or_default(), &shared.answers)
+                outgoing(
+                    number,
+                    only_reads,
+                    (answered, counted),
+                    &reason.unwrap_or_default(),
+                    &shared.answers,
+                )
             };
             // The service's own code runs in here, such as the decoder of its queries.
             let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
@@ -225,32 +231,48 @@ const fn needed(call: &Call) -> Permission {
     }
 }
 
+/// The answer, and its share of the budget if it has one already.
 async fn answered<S: Queryable, D>(
     shared: &Shared<S, D>,
     (number, call): (u64, Call),
     permission: Permission,
     replies: &mpsc::Sender<Outgoing>,
-) -> Answered {
-    let needed = needed(&call);
+) -> (Answered, Option<AnswerShare>) {
+    let (needed, mut counted) = (needed(&call), None);
     let reply = match call {
         _ if needed > permission => Err(Error::Refused {
             reason: format!(
                 "this client may {permission}, not {needed}; the member's `ClientAccess` has to allow it that"
             ),
         }),
+        Call::Request(Request::Query { level, query }) => {
+            let answers = shared.answers.clone();
+            let kept = run_query(&shared.node, level, query, move |answer| count(answer, &answers)).await;
+            kept.map(|(answer, share)| {
+                counted = share;
+                Reply::Query(answer)
+            })
+        }
         Call::Request(request) => answer(&shared.node, request).await,
         Call::Admin(AdminCall::Backup { is_local }) => {
             send_backup(&shared.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
         }
         Call::Admin(call) => call.carry_out(&shared.node).await.map(Reply::Query),
     };
-    let reply = match reply {
-        Ok(Reply::Query(answer)) if answer.len() > wire::ANSWER_BYTES_MAX => {
-            Err(Error::TooLarge { bytes: answer.len(), bytes_max: wire::ANSWER_BYTES_MAX })
-        }
-        reply => reply,
-    };
-    (shared.node.known_leader(), reply)
+    ((shared.node.known_leader(), reply), counted)
+}
+
+/// Gives the answer to a query its share, or drops it. The node answers all queries that wait in a row: if their tasks counted them, all
+/// answers would be in memory before the first is counted.
+fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerShare>), Error> {
+    if answer.len() > wire::ANSWER_BYTES_MAX {
+        return Err(Error::TooLarge { bytes: answer.len(), bytes_max: wire::ANSWER_BYTES_MAX });
+    }
+    if answer.len() <= UNCOUNTED_BYTES_MAX {
+        return Ok((answer, None));
+    }
+    let share = answers.share(answer.len()).ok_or(Error::Busy { bytes_max: answers.bytes_max })?;
+    Ok((answer, Some(share)))
 }
 
 /// Replies up to this size are not counted, because a refusal would be no smaller.
@@ -261,7 +283,7 @@ const NOT_READ: &str = "there was no room for its answer, because clients have n
 fn outgoing(
     number: u64,
     only_reads: bool,
-    (leader, reply): Answered,
+    ((leader, reply), counted): (Answered, Option<AnswerShare>),
     reason: &str,
     answers: &AnswerBudget,
 ) -> Outgoing {
@@ -269,7 +291,7 @@ fn outgoing(
     if frame.len() <= UNCOUNTED_BYTES_MAX {
         return (frame, Held::Nothing);
     }
-    if let Some(share) = answers.share(frame.len()) {
+    if let Some(share) = counted.or_else(|| answers.share(frame.len())) {
         return (frame, Held::Answer(share));
     }
     // A query changes nothing. A command was applied, and its session remembers that.
