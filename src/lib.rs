@@ -214,7 +214,7 @@ pub use paxos::{Paxos, PaxosConfig, single::Options as PaxosOptions};
 #[cfg(feature = "raft")]
 pub use raft::{Options as RaftOptions, Raft, RaftConfig};
 #[cfg(feature = "paxos")]
-pub use registers;
+pub use registers::{self, RegistersConfig};
 #[cfg(feature = "file")]
 pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileSnapshots, RecoveryMode};
 #[cfg(all(feature = "tcp", not(feature = "client")))]

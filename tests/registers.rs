@@ -4,7 +4,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use quorate::{
     Batch, FileLog, Identity, LocalNetwork, LogStorage, MemoryLog, MemoryReader, Recovered, Room, StartError,
     StorageError, SystemClock, WriteSeq,
 };
+use tests::{imagined::Imagined, watched::Watched};
 
 async fn start(
     network: &LocalNetwork,
@@ -20,8 +21,7 @@ async fn start(
     node: u64,
     members: [u64; 3],
 ) -> Result<Registers, StartError> {
-    let mut keepers = RegistersConfig::new("registers", node, members);
-    keepers.times.deadline = Duration::from_secs(1);
+    let keepers = RegistersConfig::new("registers", node, members).deadline(Duration::from_secs(1));
     let log = FileLog::open(folder.join(node.to_string())).unwrap();
     Registers::start(keepers, log, network.transport(node), SystemClock::new()).await
 }
@@ -106,14 +106,74 @@ impl LogStorage for Told {
     }
 }
 
-#[tokio::test]
-async fn a_wait_that_would_never_rest_is_refused_by_name() {
-    let mut keepers = RegistersConfig::new("registers", 1, [1]);
-    keepers.times.retry_after = Duration::ZERO;
+async fn refusal(config: impl Into<RegistersConfig>) -> String {
     let transport = LocalNetwork::new().transport(1);
-    let refused =
-        Registers::start(keepers, MemoryLog::new(), transport, SystemClock::new()).await.unwrap_err();
-    assert_eq!(refused.to_string(), "the option times.retry_after may be 1 ms to 1,000,000 days");
+    Registers::start(config, MemoryLog::new(), transport, SystemClock::new()).await.unwrap_err().to_string()
+}
+
+#[tokio::test]
+async fn a_wait_outside_of_its_range_is_refused_with_name_value_and_range() {
+    let config = RegistersConfig::new("registers", 1, [1]);
+    assert_eq!(
+        refusal(config.clone().retry_after(Duration::ZERO)).await,
+        "the option retry_after is 0ns; it may be 1 ms to 1_000_000 days (100 ms by default)"
+    );
+    let refused = refusal(config.deadline(Duration::MAX)).await;
+    assert!(refused.starts_with("the option deadline is 18446744073709551615."), "{refused}");
+}
+
+#[tokio::test]
+#[allow(deprecated, reason = "the released options")]
+async fn the_released_options_have_the_same_defaults_and_checks() {
+    use quorate::registers::{Keepers, Timeouts};
+
+    let keepers = Keepers::new("registers", 1, [1]);
+    assert_eq!(keepers.times, Timeouts::default());
+    assert_eq!(RegistersConfig::from(keepers.clone()), RegistersConfig::new("registers", 1, [1]));
+    let times = Timeouts { deadline: Duration::from_nanos(7), ..keepers.times };
+    let refused = refusal(Keepers { times, ..keepers }).await;
+    assert!(refused.starts_with("the option deadline is 7ns"), "{refused}");
+}
+
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+#[tokio::test(start_paused = true)]
+async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
+    let mut options = Vec::new();
+    let _ = RegistersConfig::default().choose(&mut |option, range| {
+        // Nodes that repeat a lost message after a year serve nobody before.
+        let most = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
+        options.extend([(option, *range.start()), (option, most)]);
+        None
+    });
+    assert!(options.len() >= 4, "{options:?}");
+    for (name, value) in options {
+        let (network, clock, done) = (LocalNetwork::new(), Imagined::begin(), Arc::new(AtomicU64::new(0)));
+        let mut nodes = Vec::new();
+        for id in 1..=3_u64 {
+            let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
+            let config = config.choose(&mut |option, _| (option == name).then_some(value));
+            let (writes, frames) = (done.clone(), done.clone());
+            let log = Watched(MemoryLog::new(), move || {
+                writes.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            });
+            let transport = Watched(network.transport(id), move |_| {
+                frames.fetch_add(1, Ordering::Relaxed);
+            });
+            nodes.push(Registers::start(config, log, transport, clock.clone()).await.unwrap());
+        }
+        // The first node has asked for the others before they were there.
+        tokio::time::sleep(RETRY_MAX * 2).await;
+        for (node, version) in nodes.iter().zip(1..) {
+            let changed = node.change("a", Change::Put("b".into())).await;
+            assert_eq!(changed.map(|answer| answer.version), Ok(version), "{name} of {value}");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(done.swap(0, Ordering::Relaxed) > 0);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(done.load(Ordering::Relaxed), 0, "writes and frames at rest, with {name} of {value}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,16 +39,15 @@
 //! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be told from the disk
 //! itself, and must never be used: start with an empty one instead.
 
+mod config;
 mod driver;
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership, NodeId,
-    PeerConnection, StartError, StoreId, Transport,
+    Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership, PeerConnection,
+    StartError, StoreId, Transport,
 };
 use paxos::register::Registers as Core;
 use thiserror::Error;
@@ -57,6 +56,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use paxos::register::{Answer, Change, ChangeId, Timeouts};
 
+pub use self::config::RegistersConfig;
 use self::driver::{Call, Driver, DriverStatus};
 
 #[allow(deprecated, reason = "former names")]
@@ -121,32 +121,6 @@ pub enum RegisterError {
     Stopped,
 }
 
-/// Options of a node that keeps registers: its cluster, the members, and the timeouts.
-#[derive(Clone, Debug)]
-pub struct RegistersConfig {
-    /// The cluster's name: 1 to 64 bytes. Nodes of different clusters refuse each other.
-    pub cluster: String,
-    /// This node.
-    pub node: NodeId,
-    /// All members, this node included. The same on every node, and fixed.
-    pub members: Vec<NodeId>,
-    /// The retry interval and the timeout of requests.
-    #[doc(alias = "timeouts")]
-    pub times: Timeouts,
-}
-
-impl RegistersConfig {
-    /// This node and these members, with the default timeouts.
-    pub fn new<N: Into<NodeId>>(
-        cluster: &str,
-        node: impl Into<NodeId>,
-        members: impl IntoIterator<Item = N>,
-    ) -> Self {
-        let members = members.into_iter().map(Into::into).collect();
-        Self { cluster: cluster.to_owned(), node: node.into(), members, times: Timeouts::default() }
-    }
-}
-
 /// A node that keeps registers. Cheap to clone. The node stops once every handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Registers {
@@ -160,13 +134,14 @@ impl Registers {
     /// # Errors
     /// [`StartError`], with what to do about it.
     pub async fn start<L: LogStorage, T: Transport>(
-        config: RegistersConfig,
+        config: impl Into<RegistersConfig>,
         mut log: L,
         mut transport: T,
         clock: impl Clock,
     ) -> Result<Self, StartError> {
-        let RegistersConfig { cluster, node, members, times } = config;
-        check_times(&times)?;
+        let config = config.into();
+        config.check()?;
+        let RegistersConfig { cluster, node, members, retry_after, deadline } = config;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let wrong = |problem| Err(StartError::Members { node, problem });
@@ -187,8 +162,8 @@ impl Registers {
         }
         let (first, last) = (recovered.outline.compacted.next(), recovered.outline.last());
         let entries = log.reader().read(first..last.next(), usize::MAX).await?;
-        let (keeper, times) = ((node, recovered.store), (times, clock.now(), seed));
-        let core = Core::recover(keeper, membership, (&recovered.outline, &entries), times);
+        let times = (Timeouts { retry_after, deadline }, clock.now(), seed);
+        let core = Core::recover((node, recovered.store), membership, (&recovered.outline, &entries), times);
         let core = core.map_err(|error| StartError::Log { node, problem: error.to_string() })?;
         transport.attach(&identity)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
@@ -295,18 +270,6 @@ impl Registers {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).map_err(|_| RegisterError::NotDone)?;
         Ok(ChangeId(u128::from_le_bytes(bytes)))
-    }
-}
-
-/// With shorter waits a node would retry without pause; sums with longer ones might overflow.
-const WAITS: RangeInclusive<Duration> =
-    Duration::from_millis(1)..=Duration::from_secs(1_000_000 * 24 * 60 * 60);
-
-fn check_times(times: &Timeouts) -> Result<(), StartError> {
-    let named = [("times.retry_after", times.retry_after), ("times.deadline", times.deadline)];
-    match named.into_iter().find(|(_, wait)| !WAITS.contains(wait)) {
-        Some((field, _)) => Err(StartError::Options { field, problem: "may be 1 ms to 1,000,000 days" }),
-        None => Ok(()),
     }
 }
 
