@@ -3,6 +3,12 @@
 #![cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[cfg(feature = "client")]
+#[path = "memory/clients.rs"]
+mod clients;
+#[path = "memory/peers.rs"]
+mod peers;
+
 use std::alloc::System;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -99,6 +105,11 @@ async fn most_held(work: impl Future<Output = ()>) -> usize {
     most.into_inner()
 }
 
+fn assert_within(what: &str, held: usize, may: usize) {
+    println!("{what}: {} KiB, of {} that may be", held >> 10, may >> 10);
+    assert!(held < may, "{what}: {held} bytes are held, {may} may be");
+}
+
 async fn write(node: &Node<Weight>, bytes: usize) {
     while node.propose(Raw(vec![7; bytes].into())).await.is_err() {}
 }
@@ -114,9 +125,7 @@ async fn a_cluster_holds_what_its_budgets_say_and_a_constant() {
     write(&nodes[0], 1).await;
     let before = held_bytes();
     let check = |what: &str, most: usize| {
-        let (held, may) = (most.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
-        println!("{what}: {} KiB, of {} that may be", held >> 10, may >> 10);
-        assert!(held < may, "{what}: {held} bytes are held, {may} may be");
+        assert_within(what, most.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
     };
     let small = async {
         for round in 0..60 {

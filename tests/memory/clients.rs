@@ -1,0 +1,243 @@
+//! What a client listener holds for clients that send much, read nothing, or vanish.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use quorate::{
+    Client, ClientConfig, ClientListener, ClientListenerConfig, Engine, FileLog, FileLogConfig, LocalNetwork,
+    Node, NodeConfig, Queryable, Raw, Remote, SessionAnswer, SessionOp,
+};
+use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, options, write,
+};
+
+const KIB: usize = 1 << 10;
+const CLIENTS: usize = 16;
+/// Each of the listener's two budgets: for requests, and for answers.
+const PORT_BYTES: usize = 4 * MIB;
+const REQUEST_BYTES: usize = 256 * KIB;
+const ANSWER_BYTES: usize = MIB;
+/// Of a connection, beside the budgets: the beginning of its next request, and the tasks of those under way.
+const CONNECTION_BYTES: usize = 128 * KIB;
+const MAY_BYTES: usize = BUDGETS_BYTES + CONSTANT_BYTES + 2 * PORT_BYTES + CLIENTS * CONNECTION_BYTES;
+/// Their answers together are far more than may be held.
+const QUERIES: usize = 128;
+const NEVER: Duration = Duration::from_secs(3600);
+const HELLO: &[u8] = b"qrclnt01\x07weights";
+
+/// The queries that were answered. One test runs at a time.
+static ANSWERED: AtomicUsize = AtomicUsize::new(0);
+/// The most that was held when one was answered. A node answers many in a row, and no other task looks meanwhile.
+static MOST_HELD: AtomicUsize = AtomicUsize::new(0);
+
+impl Queryable for Weight {
+    type Query = Raw;
+    type Answer = Raw;
+
+    fn query(&self, _: Raw) -> Raw {
+        ANSWERED.fetch_add(1, Relaxed);
+        MOST_HELD.fetch_max(held_bytes(), Relaxed);
+        Raw(vec![0; ANSWER_BYTES].into())
+    }
+}
+
+/// The first of these members, with a client listener. The others do not run.
+struct Member {
+    node: Node<Weight>,
+    port: ClientListener,
+    _dir: TempDir,
+}
+
+impl Member {
+    /// The listener gives a client up after `patience`.
+    async fn start<E: Engine>(members: u64, patience: Duration) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let log = FileLog::open_with_config(dir.path(), FileLogConfig::default().segment_bytes(MIB as u64));
+        let node = Node::builder("weights", 1, 1..=members, Weight::default())
+            .storage(log.unwrap())
+            .transport(LocalNetwork::new().transport(1))
+            .engine::<E>()
+            .config(NodeConfig::from(options()).request_deadline(NEVER));
+        let node = node.start().unwrap();
+        let port = ClientListenerConfig::default().bytes_max(PORT_BYTES).answers_bytes_max(PORT_BYTES);
+        let port = port.idle_max(patience).frame_max(patience).open("127.0.0.1:0", node.clone());
+        ANSWERED.store(0, Relaxed);
+        Self { port: port.await.unwrap(), node, _dir: dir }
+    }
+
+    /// A request or an answer that kept its share of a budget would leave no room for these.
+    async fn serves_a_new_client(&self) {
+        let members = Remote::members("weights", [(1_u64, self.port.local_addr().to_string())]);
+        let config = ClientConfig::default().deadline(Duration::from_secs(120));
+        let client = Client::<Weight>::with_config(members, config);
+        let Raw(answer) = client.query(&Raw(vec![0; MIB - 64].into())).await.unwrap();
+        assert_eq!(answer.len(), ANSWER_BYTES);
+    }
+}
+
+/// A request as `docs/wire-format.md` describes it. The tests send the same one again and again, so that their own memory does not count.
+fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
+    let contents = [&[0; 8], &[kind][..], head, &vec![7; bytes]].concat();
+    let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
+    let table: Vec<u32> = (0..256).map(|byte| (0..8).fold(byte, bit)).collect();
+    let crc32c =
+        !contents.iter().fold(!0, |crc: u32, byte| (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)]);
+    [&(contents.len() as u32).to_le_bytes()[..], &crc32c.to_le_bytes(), &contents].concat()
+}
+
+/// A linearizable one.
+fn query(bytes: usize) -> Vec<u8> {
+    frame(2, &[1, 0, 0, 0, 0, 0, 0, 0, 0], bytes)
+}
+
+/// The first one of a new session. Each repetition goes through the log.
+async fn command(node: &Node<Weight>) -> Vec<u8> {
+    let opened = node.propose_in_session(SessionOp::Open { idle_max_ms: u64::MAX }, Bytes::new()).await;
+    let Ok((_, SessionAnswer::Opened(session))) = opened else { panic!("{opened:?}") };
+    let mut head = Vec::new();
+    SessionOp::Command { session, sequence: 1, acknowledged: 0 }.encode(&mut head);
+    frame(1, &head, REQUEST_BYTES)
+}
+
+/// Clients send these requests for as long as the listener takes them, and read nothing. They vanish when `enough` is done. Returns the
+/// most that was held meanwhile.
+async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough: impl Future) -> usize {
+    let send = async || {
+        // On a busy machine a client may pause within a request, for which the listener disconnects it.
+        loop {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            let _ = stream.write_all(HELLO).await;
+            while stream.write_all(requests).await.is_ok() {
+                sent.fetch_add(requests.len(), Relaxed);
+            }
+        }
+    };
+    MOST_HELD.store(0, Relaxed);
+    let most = most_held(async {
+        tokio::select! {
+            _ = join_all((0..CLIENTS).map(|_| send())) => {}
+            _ = enough => {}
+        }
+    });
+    most.await.max(MOST_HELD.load(Relaxed))
+}
+
+/// Whether it comes true before even a busy machine has had enough time.
+async fn until(is_true: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !is_true() {
+            sleep(Duration::from_millis(2)).await;
+        }
+    };
+    timeout(Duration::from_secs(120), waiting).await.is_ok()
+}
+
+/// Queues and tables of the node and of the runtime keep the size that they have grown to.
+const KEPT_BYTES: usize = 256 * KIB;
+
+async fn until_all_is_given_back(before: usize) {
+    let held = || held_bytes().saturating_sub(before);
+    assert!(until(|| held() < KEPT_BYTES).await, "{} bytes are not given back", held());
+    println!("afterwards: {} KiB", held() >> 10);
+}
+
+async fn requests_that_cannot_be_carried_out_wait_in_their_sockets<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let member = Member::start::<E>(3, NEVER).await;
+    let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
+    let before = held_bytes();
+    let nothing_more_is_taken = async {
+        let mut last = 0;
+        while last < PORT_BYTES / 4 || sent.load(Relaxed) > last {
+            last = sent.load(Relaxed);
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let most = flood(member.port.local_addr(), &requests, &sent, nothing_more_is_taken).await;
+    assert_within("requests without a majority", most.saturating_sub(before), MAY_BYTES);
+    member.node.shutdown().await;
+}
+
+async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let member = Member::start::<E>(1, NEVER).await;
+    write(&member.node, 1).await;
+    let large = [command(&member.node).await, query(REQUEST_BYTES)].concat();
+    // Many of these are under way at once, and are answered together.
+    let small = query(1).repeat(QUERIES / 4);
+    let before = held_bytes();
+    for (what, requests) in [("large requests", &large), ("small requests", &small)] {
+        ANSWERED.store(0, Relaxed);
+        let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "{what} hang") };
+        let most = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
+        assert_within(&format!("{what}, and unread answers"), most.saturating_sub(before), MAY_BYTES);
+    }
+    assert_eq!(member.node.read(|weight| weight.0 > REQUEST_BYTES).await, Ok(true));
+    member.serves_a_new_client().await;
+    member.node.shutdown().await;
+}
+
+/// Clients that have come to a halt: before the greeting, after it, within a request, and with answers that they do not read.
+async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
+    let half = [HELLO, &query(REQUEST_BYTES)[..32 * KIB]].concat();
+    let unread = [HELLO, &query(1).repeat(QUERIES / CLIENTS)].concat();
+    let mut clients = Vec::new();
+    while ANSWERED.load(Relaxed) < QUERIES {
+        for said in [&[], HELLO, &half, &unread] {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            // On a busy machine the listener may have given it up already.
+            let _ = stream.write_all(said).await;
+            clients.push(stream);
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    clients
+}
+
+async fn clients_that_vanish_give_everything_back<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    // A process that ends closes its connections. A machine that loses power does not, so a timeout has to.
+    for (closes, patience) in [(true, NEVER), (false, Duration::from_secs(1))] {
+        let member = Member::start::<E>(1, patience).await;
+        write(&member.node, 1).await;
+        let before = held_bytes();
+        let mut clients = halted_clients(member.port.local_addr()).await;
+        if closes {
+            clients.clear();
+        }
+        until_all_is_given_back(before).await;
+        member.serves_a_new_client().await;
+        member.node.shutdown().await;
+    }
+}
+
+macro_rules! mount {
+    ($name:ident, $engine:ty) => {
+        mod $name {
+            #[tokio::test]
+            async fn requests_that_cannot_be_carried_out_wait_in_their_sockets() {
+                super::requests_that_cannot_be_carried_out_wait_in_their_sockets::<$engine>().await;
+            }
+
+            #[tokio::test]
+            async fn answers_that_nobody_reads_stay_within_their_budget() {
+                super::answers_that_nobody_reads_stay_within_their_budget::<$engine>().await;
+            }
+
+            #[tokio::test]
+            async fn clients_that_vanish_give_everything_back() {
+                super::clients_that_vanish_give_everything_back::<$engine>().await;
+            }
+        }
+    };
+}
+
+tests::on_every_engine!(mount);

@@ -1,0 +1,137 @@
+//! What a cluster holds while one member stays connected and takes nothing in.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use quorate::{Engine, FileLog, FileLogConfig, Node, NodeId, Tcp, TcpConfig};
+use storage_file::disk::RealFolder;
+use storage_file::faulty::{FaultPlan, Operation};
+use tempfile::TempDir;
+use tests::proxy::{Fault, Wire};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+use crate::{
+    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, options, write,
+};
+
+const MAY_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
+/// What a node lets wait for its disk before it takes in no more frames.
+const DISK_QUEUE_BYTES: usize = 64 * MIB;
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// Three members, of which the third can be made slow.
+struct Cluster {
+    nodes: Vec<Node<Weight>>,
+    /// What the others send to the third goes over it.
+    wire: Wire,
+    disk_hangs: Arc<AtomicBool>,
+    _dir: TempDir,
+}
+
+impl Cluster {
+    async fn start<E: Engine>() -> Self {
+        let listeners = try_join_all((0..3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
+        let mut peers: Vec<_> =
+            (1_u64..).zip(listeners.iter().map(quorate::TcpListener::local_addr)).collect();
+        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let third = std::mem::replace(&mut peers[2].1, relay.local_addr().unwrap());
+        let (wire, dir) = (Wire::new(relay, third), tempfile::tempdir().unwrap());
+        // A connection that the transport closed would give back what waits for it.
+        let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
+        let tcp = tcp.control_queue_bytes_max(MIB).data_queue_bytes_max(MIB).bulk_queue_bytes_max(MIB);
+        let (disk_hangs, mut nodes) = (Arc::new(AtomicBool::new(false)), Vec::new());
+        for (id, listener) in (1_u64..).zip(listeners) {
+            let (disk, hangs) = (FaultPlan::default(), disk_hangs.clone());
+            disk.listen(move |operation, _| {
+                while id == 3 && operation == Operation::Sync && hangs.load(Relaxed) {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+            });
+            let folder = disk.over(Arc::new(RealFolder::open(&dir.path().join(id.to_string())).unwrap()));
+            let log =
+                FileLog::open_in_with_config(folder, FileLogConfig::default().segment_bytes(MIB as u64));
+            let node = Node::builder("weights", id, [1, 2, 3], Weight::default())
+                .storage(log.unwrap())
+                .transport(listener.with_peers(id, peers.clone()).with_config(tcp.clone()));
+            nodes.push(node.engine::<E>().options(options()).start().unwrap());
+        }
+        for node in &nodes {
+            write(node, 1).await;
+        }
+        // A slow leader would only be replaced.
+        while E::CAPABILITIES.leadership_transfer && nodes[0].status().leader == Some(NodeId(3)) {
+            let _ = nodes[0].transfer_leadership(Some(NodeId(1))).await;
+        }
+        Self { nodes, wire, disk_hangs, _dir: dir }
+    }
+
+    /// The first two members take large values, and the cluster holds at most so much meanwhile.
+    async fn write_within(&self, what: &str, may_bytes: usize) {
+        // Whoever kept all that the slow member lacks would hold more than the whole cluster may.
+        let written_bytes = may_bytes + 8 * MIB;
+        let before = held_bytes();
+        let most = most_held(async {
+            for _ in 0..written_bytes / MIB / 4 {
+                join_all((0..4).map(|at| write(&self.nodes[at % 2], MIB - 64))).await;
+            }
+        });
+        assert_within(what, most.await.saturating_sub(before), may_bytes);
+    }
+
+    async fn stop(&self) {
+        join_all(self.nodes.iter().map(Node::shutdown)).await;
+    }
+}
+
+impl Drop for Cluster {
+    /// After a failure, too, the log's thread has to end.
+    fn drop(&mut self) {
+        self.disk_hangs.store(false, Relaxed);
+    }
+}
+
+async fn a_peer_that_reads_nothing_costs_no_more_than_the_budgets<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let cluster = Cluster::start::<E>().await;
+    cluster.wire.set(Fault::Delay(NEVER));
+    cluster.write_within("a peer that reads nothing", MAY_BYTES).await;
+    cluster.stop().await;
+}
+
+async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let cluster = Cluster::start::<E>().await;
+    cluster.disk_hangs.store(true, Relaxed);
+    cluster.write_within("a peer whose disk hangs", MAY_BYTES + DISK_QUEUE_BYTES).await;
+    cluster.disk_hangs.store(false, Relaxed);
+    let weight = async |node: &Node<Weight>| loop {
+        if let Ok(weight) = node.read(|weight| weight.0).await {
+            break weight;
+        }
+    };
+    let written = weight(&cluster.nodes[0]).await;
+    let caught_up = timeout(Duration::from_secs(240), weight(&cluster.nodes[2])).await;
+    assert!(caught_up.expect("it takes in frames again") >= written);
+    cluster.stop().await;
+}
+
+macro_rules! mount {
+    ($name:ident, $engine:ty) => {
+        mod $name {
+            #[tokio::test]
+            async fn a_peer_that_reads_nothing_costs_no_more_than_the_budgets() {
+                super::a_peer_that_reads_nothing_costs_no_more_than_the_budgets::<$engine>().await;
+            }
+
+            #[tokio::test]
+            async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets() {
+                super::a_peer_whose_disk_hangs_costs_no_more_than_the_budgets::<$engine>().await;
+            }
+        }
+    };
+}
+
+tests::on_every_engine!(mount);
