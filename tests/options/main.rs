@@ -5,6 +5,8 @@
 
 mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
+mod meter;
+#[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod served;
 mod values;
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use quorate::{ApplyOn, Engine, LocalNetwork, MemoryLog, Node, Options};
+use quorate::{ApplyOn, Engine, LocalNetwork, Node, Options};
+use storage_file::simulated::SimulatedDisk;
+use storage_file::{FileLog, FileLogConfig};
 use testkit::Random;
 use tokio::time::{sleep, timeout};
 
@@ -21,6 +23,8 @@ const CALM_PER_SECOND: u64 = 20;
 const FRAMES_PER_HEARTBEAT: u64 = 2 * FOUNDERS * (FOUNDERS - 1);
 /// How often a change of members is asked for until it is done.
 const CHANGES_MAX: usize = 20;
+/// Small, because a log fills the segment that comes next with zeros.
+const SEGMENT_BYTES: u64 = 16 << 10;
 
 struct Cluster<'a, E: Engine> {
     options: &'a Options,
@@ -28,6 +32,8 @@ struct Cluster<'a, E: Engine> {
     network: LocalNetwork,
     clock: Imagined,
     nodes: Vec<Node<Sum>>,
+    /// It has the logs of all members, and counts their syncs.
+    disk: SimulatedDisk,
     /// What all members have done together.
     writes: Arc<AtomicU64>,
     frames: Arc<AtomicU64>,
@@ -42,6 +48,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
             network: LocalNetwork::new(),
             clock: Imagined::begin(),
             nodes: Vec::new(),
+            disk: SimulatedDisk::new(0),
             writes: Arc::default(),
             frames: Arc::default(),
             written: 0,
@@ -60,8 +67,11 @@ impl<'a, E: Engine> Cluster<'a, E> {
         let count_frame = move |_| {
             frames.fetch_add(1, Relaxed);
         };
+        // Virtual time would not wait for the log's threads.
+        let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
+        let log = FileLog::open_in_with_config(self.disk.folder(id.to_string()), config).expect("a new log");
         let builder = Node::builder("options", id, 1..=FOUNDERS, Sum::default())
-            .storage(Watched(MemoryLog::new(), count_write))
+            .storage(Watched(log, count_write))
             .transport(Watched(self.network.transport(id), count_frame))
             .clock(self.clock.clone())
             .engine::<E>()
@@ -118,6 +128,12 @@ impl<'a, E: Engine> Cluster<'a, E> {
         Ok(())
     }
 
+    /// The syncs of files and folders so far: of logs, snapshots and what is kept beside them.
+    fn syncs(&self) -> u64 {
+        let counts = self.disk.counts();
+        counts.syncs + counts.folder_syncs
+    }
+
     /// Without requests, little happens.
     async fn rest(&self) -> Result<(), String> {
         let heartbeat = self.options.timing.heartbeat;
@@ -126,12 +142,16 @@ impl<'a, E: Engine> Cluster<'a, E> {
         sleep(rest + self.options.timing.election_timeout_max * 3).await;
         let take_counts = || [&self.writes, &self.frames].map(|count| count.swap(0, Relaxed));
         take_counts();
+        let synced = self.syncs();
+        assert!(synced >= self.written, "each write is synced, and counted");
         sleep(rest).await;
-        let [writes, frames] = take_counts();
+        let ([writes, frames], syncs) = (take_counts(), self.syncs() - synced);
         let calm = CALM_PER_SECOND * rest.as_secs().max(1);
         let heartbeats = (rest.as_nanos() / heartbeat.as_nanos()) as u64 + 1;
-        if writes > calm || frames > calm + heartbeats * FRAMES_PER_HEARTBEAT {
-            return Err(format!("{writes} writes and {frames} frames within {rest:?} of rest"));
+        if writes > calm || syncs > calm || frames > calm + heartbeats * FRAMES_PER_HEARTBEAT {
+            return Err(format!(
+                "{writes} writes, {syncs} syncs and {frames} frames within {rest:?} of rest"
+            ));
         }
         match self.nodes.iter().find_map(|node| node.status().stopped.clone()) {
             Some(cause) => Err(format!("a node has stopped: {cause}")),
@@ -222,7 +242,7 @@ pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
 /// Why a node does not start with these.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: Options, engine: E::Options) -> String {
-    let node = Node::builder("options", 1, [1], Sum::default()).storage(MemoryLog::new());
+    let node = Node::builder("options", 1, [1], Sum::default()).storage(quorate::MemoryLog::new());
     let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().engine_options(engine);
     node.options(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
 }

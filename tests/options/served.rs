@@ -1,5 +1,6 @@
 //! Clusters over TCP, with their logs in files, whose members take clients at ports: whatever passes the checks of all these
-//! parts, clients are served. Real sockets need real time, so many clusters run beside each other.
+//! parts, clients are served, and without requests the cluster is quiet. Real sockets need real time, so many clusters run
+//! beside each other.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -11,8 +12,9 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::meter::Meter;
 use crate::values::{Choose, assert_none, ends};
 
 /// Counts the bytes it is given, and hands out as many as it is asked for.
@@ -82,19 +84,22 @@ const MEMBERS: u64 = 3;
 /// Some of them at once, small ones and such as are counted as large.
 const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 
-/// A cluster of these parts serves a client, unless a node refuses to start with them and says which option it is.
+const HEARTBEAT: Duration = Duration::from_millis(50);
+
+/// A cluster of these parts serves a client and rests, unless a node refuses to start with them and says which option it is.
 async fn tried(parts: &Parts) -> Result<(), String> {
     let dir = tempfile::tempdir().expect("a folder");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
+    let mut meter = Meter::default();
     let peers: Peers =
-        (1_u64..).zip(&listeners).map(|(id, listener)| (id, listener.local_addr().to_string())).collect();
+        (1_u64..).zip(&listeners).map(|(id, listener)| (id, meter.relay(listener.local_addr()))).collect();
     let (mut nodes, ms) = (Vec::new(), Duration::from_millis);
-    let config = NodeConfig::default().heartbeat(ms(50)).election_timeout_min(ms(250));
+    let config = NodeConfig::default().heartbeat(HEARTBEAT).election_timeout_min(ms(250));
     for (id, listener) in (1_u64..).zip(listeners) {
-        let log = FileLog::open_with_config(dir.path().join(id.to_string()), parts.log);
+        let log = FileLog::open_in_with_config(meter.folder(&dir.path().join(id.to_string())), parts.log);
         let builder = Node::builder("options", id, 1..=MEMBERS, Scales::default())
             .storage(log.map_err(|error| format!("its log does not open: {error}"))?)
-            .transport(listener.with_peers(id, &peers).with_config(parts.tcp.clone()))
+            .transport(meter.transport(listener.with_peers(id, &peers).with_config(parts.tcp.clone())))
             .engine::<DefaultEngine>()
             .config(config.clone().election_timeout_max(ms(500)));
         nodes.push(match builder.start() {
@@ -105,9 +110,12 @@ async fn tried(parts: &Parts) -> Result<(), String> {
     }
     let ports = nodes.iter().map(|node| parts.port.clone().open("127.0.0.1:0", node.clone()));
     let ports = try_join_all(ports).await.map_err(|error| format!("no port opens: {error}"))?;
-    let addresses = (1_u64..).zip(ports.iter().map(|port| port.local_addr().to_string()));
+    let addresses = (1_u64..).zip(ports.iter().map(|port| meter.relay(port.local_addr())));
     let client = Client::with_config(Remote::members("options", addresses), parts.client.clone());
-    let served = serves(&client).await;
+    let served = match serves(&client).await {
+        Ok(()) => rests(&meter).await,
+        failed => failed,
+    };
     join_all(nodes.iter().map(Node::shutdown)).await;
     served
 }
@@ -126,8 +134,38 @@ async fn serves(client: &Client<Scales>) -> Result<(), String> {
     Ok(())
 }
 
+/// What a cluster may do in a second of rest, besides its heartbeats.
+const CALM_PER_SECOND: u64 = 20;
+/// Frames for each heartbeat: to every other member and back, and as many from members of an engine without a leader.
+const FRAMES_PER_HEARTBEAT: u64 = 2 * MEMBERS * (MEMBERS - 1);
+/// Of a frame without entries, with what the transport adds.
+const FRAME_BYTES_MAX: u64 = 128;
+/// A busy machine causes elections, so a cluster has this many seconds, of which one must be quiet.
+const RESTS_MAX: usize = 30;
+
+/// Without requests little happens, on the disks and on the sockets of members and of the client, which stays connected.
+async fn rests(meter: &Meter) -> Result<(), String> {
+    let mut counts = meter.take();
+    let seen = [counts.writes, counts.syncs, counts.frames, counts.bytes, counts.connections];
+    assert!(!seen.contains(&0), "the meter misses something: {counts:?}");
+    for _ in 0..RESTS_MAX {
+        let begun = Instant::now();
+        sleep(Duration::from_secs(1)).await;
+        counts = meter.take();
+        let rest = begun.elapsed();
+        let calm = CALM_PER_SECOND * rest.as_secs();
+        let frames_max = calm + ((rest.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
+        let disks_rest = counts.writes <= calm && counts.syncs <= calm;
+        let sockets_rest = counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
+        if disks_rest && sockets_rest && counts.connections == 0 {
+            return Ok(());
+        }
+    }
+    Err(format!("it does not come to rest: {counts:?} in the last of {RESTS_MAX} seconds"))
+}
+
 const AT_ONCE_MAX: usize = 8;
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Two options at a time, one of the members' and one of the clients'.
 #[test]
