@@ -1,7 +1,8 @@
 //! Proof for quorate, and for what is built on it.
 //!
 //! * [`simulator`]: a whole cluster of real replicas in one thread, in virtual time, on a network, disks and clocks
-//!   with faults. One seed gives one run, to the last byte; a failing one is replayed by its seed.
+//!   with faults. One seed gives one run, to the last byte; a failing one is replayed by its seed. A
+//!   [`Workload`](simulator::Workload) runs a state machine of yours on it.
 //! * [`checkers`]: one file per property. They check every step, and the whole history at the end.
 //! * [`protocol`]: a few engines without nodes. The test controls every packet, write and clock: for tests of a
 //!   protocol, incident by incident.

@@ -87,7 +87,9 @@ impl<E: Engine> Simulation<E> {
         self.journal.line(now, || format!("request {op} ends: {error}"));
         let asked = self.history.asked(op).unwrap_or_default();
         self.journal.answers(now, asked, op, || error.to_string());
-        if !self.is_calm() && self.chances.client.one_in(3) {
+        if let Some(workload) = &mut self.workload {
+            workload.fail(now, op);
+        } else if !self.is_calm() && self.chances.client.one_in(3) {
             self.count("requests asked again");
             self.at(now + Duration::from_millis(5), Happening::Again { write });
         }

@@ -11,6 +11,7 @@ use node::{Applier, ApplyWork, Options, Replica, Start};
 
 use super::disk::{Disk, NoStart};
 use super::machine::Ledger;
+use super::workload::parts;
 use crate::Random;
 
 /// The number of a client's operation. It is the ticket of the proposal or read.
@@ -133,8 +134,8 @@ impl<E: Engine> Member<E> {
         self.running.as_ref()?.replica.log_time(self.local(now))
     }
 
-    /// Starts the node on what its disk holds.
-    pub(crate) fn start(&mut self, now: Time) -> Result<(), NoStart> {
+    /// Starts the node on what its disk holds. With a workload, its snapshot holds that state too.
+    pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), NoStart> {
         self.incarnation += 1;
         let wrong = |what: String| NoStart::Wrong(what);
         let cluster = ClusterName::new("simulated").ok_or_else(|| wrong("a good name".to_owned()))?;
@@ -149,7 +150,8 @@ impl<E: Engine> Member<E> {
         let mut applier = Applier::new(Ledger::of_version(version), begins.clone());
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {
-            applier.restore(mark.clone(), &mut &bytes[..]).map_err(|failure| wrong(failure.0))?;
+            let (mut own, _) = parts(bytes, has_workload);
+            applier.restore(mark.clone(), &mut own).map_err(|failure| wrong(failure.0))?;
         }
         let start = Start {
             identity,

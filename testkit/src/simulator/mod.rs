@@ -7,6 +7,8 @@
 //! A run has two phases. In the first, there are faults, and the checkers check every step. In the second, faults stop,
 //! and all nodes run that can: then there must soon be a leader, every request must be answered, and all replicas must
 //! agree.
+//!
+//! The state machine is the [`Ledger`]. A [`Workload`] adds one of yours, with its clients and checkers.
 
 mod admin_requests;
 mod clients;
@@ -28,6 +30,7 @@ mod run;
 mod sessions;
 mod shrink;
 mod strikes;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,6 +53,7 @@ pub use run::{Run, run};
 pub(crate) use sessions::IN_SESSION;
 pub use sessions::{Numbered, Request as NumberedRequest};
 pub use shrink::{Shrunk, shrink};
+pub use workload::{RunningNode, Turn, Workload};
 
 use crate::Random;
 use crate::checkers::Checkers;
@@ -125,6 +129,7 @@ pub struct Simulation<E: Engine> {
     history: History,
     numbered: Numbered,
     admin_requests: AdminRequests,
+    workload: Option<Box<dyn Workload>>,
     checkers: Checkers<E>,
     /// Everything up to here has been committed by some node.
     committed: Index,
@@ -157,6 +162,7 @@ enum Happening {
     Ask { client: u64 },
     AskInSession { client: u64 },
     AskFor { ticket: u64 },
+    Turn { is_closing: bool },
     Administer { transfer: bool },
     Readmit { node: NodeId },
     Retire { node: NodeId, ticket: u64 },
@@ -214,6 +220,7 @@ impl<E: Engine> Simulation<E> {
             history: History::default(),
             numbered: Numbered::default(),
             admin_requests: AdminRequests::default(),
+            workload: None,
             checkers: Checkers::new(founders.clone(), ids.len(), watch),
             committed: Index::ZERO,
             chances: Chances {

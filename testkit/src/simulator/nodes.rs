@@ -10,6 +10,7 @@ use super::machine::KEYS;
 use super::member::{OpId, Running};
 use super::run::Checked;
 use super::sessions::IN_SESSION;
+use super::workload::parts;
 use super::{Happening, Own, Simulation, Violation, essence, position};
 use crate::recording::{Event, Kind};
 
@@ -151,12 +152,14 @@ impl<E: Engine> Simulation<E> {
                 if !self.members[at].holds(entry.index, essence(&entry)) {
                     self.count("entries applied ahead of the disk");
                 }
+                self.apply_workload(at, &entry);
                 for (op, answer) in answers {
                     self.checkers.acknowledged(&self.members, Index(answer.0), essence(&entry))?;
                     self.history.end(op, now, Outcome::Wrote(answer));
                     self.journal
                         .answers(now, self.members[at].id, op, || format!("written, as entry {}", answer.0));
                     self.count("writes answered");
+                    self.answer_workload(op);
                 }
                 for (ticket, reply) in replies {
                     self.replied(ticket, reply)?;
@@ -168,7 +171,8 @@ impl<E: Engine> Simulation<E> {
                 let missing =
                     || Violation { property: "snapshots are kept", what: format!("{mark:?} is gone") };
                 let (mark, bytes) = snapshot.ok_or_else(missing)?;
-                let restored = running.applier.restore(mark.clone(), &mut &bytes[..]);
+                let (mut own, _) = parts(&bytes, self.workload.is_some());
+                let restored = running.applier.restore(mark.clone(), &mut own);
                 if let Err(Failure(cause)) = restored {
                     return self.machine_failed(at, "snapshots restore", cause);
                 }
@@ -178,11 +182,11 @@ impl<E: Engine> Simulation<E> {
                 running.replica.version_agreed(running.applier.cluster_version());
                 running.replica.log_time_passes(local, running.applier.log_time());
                 self.checkers.restored(&mark, digest)?;
+                self.restore_workload(at, &bytes);
                 self.count("snapshots restored");
             }
             Some(ApplyWork::Snapshot) => {
-                let (mark, bytes) =
-                    running.snapshot().map_err(|what| Violation { property: "snapshots are taken", what })?;
+                let (mark, bytes) = self.snapshot(at)?;
                 let wait = Duration::from_micros(self.chances.apply.between(100, 50_000));
                 self.to(at, wait, Own::SnapshotKept { mark, bytes });
             }
@@ -211,12 +215,13 @@ impl<E: Engine> Simulation<E> {
         let node = running.replica.identity().node;
         let alone = engine.membership().quorum_holds(|voter| voter == node);
         let seen = ledger.applied.len() as u64;
-        for op in ops {
+        for &op in &ops {
             let value = ledger.latest.get(&(op % KEYS)).copied();
             let mark = self.history.read_answered(op, now, seen, value, alone);
             self.journal.answers(now, node, op, || format!("read {value:?}, after {seen} commands"));
             *self.report.counts.entry(mark).or_default() += 1;
         }
+        ops.into_iter().for_each(|op| self.answer_workload(op));
     }
 
     /// Advances a replica, checks it, and carries out its outputs.

@@ -7,7 +7,7 @@ use consensus_api::{Engine, NodeId, Role, Time};
 
 use super::disk::Disk;
 use super::medium::Medium;
-use super::{Happening, Plan, Report, Simulation, Violation, mix, position};
+use super::{Happening, Plan, Report, Simulation, Violation, Workload, mix, position};
 use crate::checkers::Watch;
 use crate::recording::{Kind, Recording};
 
@@ -40,6 +40,7 @@ pub struct Run {
     plan: Plan,
     disks: Box<dyn FnMut(NodeId, u64) -> Disk>,
     watch: Watch,
+    workload: Option<Box<dyn Workload>>,
     lines_max: usize,
     /// The last lines of what happened, once it has.
     pub told: Vec<String>,
@@ -51,13 +52,21 @@ impl Run {
     /// A plan, on disks that are a model.
     pub fn of(plan: Plan) -> Self {
         let disks = Box::new(|_, _| Disk::default());
-        Self { plan, disks, watch: Watch::default(), lines_max: 0, told: Vec::new(), recorded: None }
+        let (watch, workload) = (Watch::default(), None);
+        Self { plan, disks, watch, workload, lines_max: 0, told: Vec::new(), recorded: None }
     }
 
     /// On disks of these media: each node's is made once, of its number and a seed.
     #[must_use]
     pub fn on<M: Medium>(mut self, mut make: impl FnMut(NodeId, u64) -> M + 'static) -> Self {
         self.disks = Box::new(move |node, seed| Disk::on(make(node, seed)));
+        self
+    }
+
+    /// With a state machine of yours on each node. Its clients make the requests. It serves one run.
+    #[must_use]
+    pub fn serving(mut self, workload: impl Workload + 'static) -> Self {
+        self.workload = Some(Box::new(workload));
         self
     }
 
@@ -100,6 +109,9 @@ impl Run {
     ) -> Result<Report, Failed> {
         let mut simulation = Simulation::<E>::new(&self.plan, &mut self.disks, &mut engine, self.watch);
         simulation.journal.keep(self.lines_max, self.recorded.take());
+        if let Some(workload) = self.workload.take() {
+            simulation.serve(workload);
+        }
         // An engine's own invariants are asserts: a panic is a violation like any other.
         let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_through()));
         let ended = ran.unwrap_or_else(|panic| {
@@ -114,6 +126,9 @@ impl Run {
         let mut report = std::mem::take(&mut simulation.report);
         report.simulated = simulation.now.since(Time::ZERO);
         report.network = simulation.network.counts;
+        for (what, count) in simulation.workload.iter().flat_map(|workload| workload.counts()) {
+            *report.counts.entry(what).or_default() += count;
+        }
         (self.told, self.recorded) = std::mem::take(&mut simulation.journal).into_parts();
         ended.map(|()| report.clone()).map_err(|violation| Box::new((violation, report)))
     }
@@ -142,11 +157,12 @@ impl<E: Engine> Simulation<E> {
             matches!(happening, Happening::Ask { .. } | Happening::AskInSession { .. })
         };
         self.queue.retain(|_, happening| !asks(happening));
-        while self.now < until && !self.is_alike() {
+        self.close_workload();
+        while self.now < until && (self.outstanding().is_some() || !self.is_alike()) {
             self.step()?;
             self.check_leader()?;
         }
-        self.check_end()
+        self.outstanding().map_or_else(|| self.check_end(), Err)
     }
 
     fn step(&mut self) -> Checked {
@@ -178,6 +194,7 @@ impl<E: Engine> Simulation<E> {
             Happening::Ask { client } => self.ask(client)?,
             Happening::AskInSession { client } => self.ask_in_session(client)?,
             Happening::AskFor { ticket } => self.ask_for(ticket)?,
+            Happening::Turn { is_closing } => self.turn(is_closing)?,
             Happening::Administer { transfer } => self.administer(transfer)?,
             Happening::Readmit { node } => self.readmit(node)?,
             Happening::Retire { node, ticket } => self.retire(node, ticket),
@@ -191,7 +208,7 @@ impl<E: Engine> Simulation<E> {
             Happening::Reconnect { a, b } => self.reconnect(a, b)?,
             Happening::Strike(strike) => self.strike(strike)?,
         }
-        Ok(())
+        self.workload.as_ref().and_then(|workload| workload.violation()).map_or(Ok(()), Err)
     }
 
     /// Until when a node is frozen, if it is.

@@ -251,7 +251,7 @@ impl<E: Engine> Simulation<E> {
             self.count("restarts with other timing");
         }
         let damaged = self.members[at].disk.damaged;
-        match (self.members[at].start(self.now), damaged) {
+        match (self.members[at].start(self.now, self.workload.is_some()), damaged) {
             (Ok(()), _) => {}
             (Err(NoStart::Refused(error)), Some(fault)) => {
                 self.members[at].lost = true;
@@ -285,6 +285,7 @@ impl<E: Engine> Simulation<E> {
             self.journal.stands(self.now, node, running.standing);
         }
         self.checkers.restarted(&self.members[at], at)?;
+        self.start_workload(at);
         self.settle(at)
     }
 
