@@ -26,8 +26,22 @@ pub enum Command {
     Revoke(LeaseId),
     /// Renews leases.
     Renew(Vec<LeaseId>),
-    /// Lets time pass, so that leases end while nothing else happens.
+    /// Lets log time pass, so that leases end while nothing else happens. Log time jumps if wall clocks disagree by seconds while members
+    /// start, and a lease may then end early: prefer [`Elapsed`](Self::Elapsed).
     Tick,
+    /// Lets time pass that a member has measured with its monotonic clock. From the first one on, leases count no other time, and none ends
+    /// early. A [`Ticker`](crate::Ticker) makes these.
+    Elapsed {
+        /// What [`Store::lease_clock_ms`](crate::Store::lease_clock_ms) showed on that member.
+        since_ms: u64,
+        /// How long the member has waited since. It counts for a second at most.
+        waited_ms: u64,
+    },
+}
+
+impl Command {
+    /// Makes leases count measured time only, and lets none pass.
+    pub const MEASURE: Self = Self::Elapsed { since_ms: 0, waited_ms: 0 };
 }
 
 /// The answer to a [`Command`], or why it changed nothing.
@@ -39,7 +53,7 @@ pub type Answer = Result<Done, Refusal>;
 pub enum Done {
     /// Of [`Command::Transaction`].
     Transaction(TransactionAnswer),
-    /// Of [`Command::Compact`], [`Command::Revoke`] and [`Command::Tick`]: the store's revision.
+    /// Of [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`] and [`Command::Elapsed`]: the store's revision.
     Revision(Revision),
     /// Of [`Command::Grant`].
     Granted {

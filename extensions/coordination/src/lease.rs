@@ -14,13 +14,15 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use crate::coordination::HERE;
+use crate::mutation::mutated;
 use crate::queue::Place;
 use crate::{
-    Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Transaction,
+    Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store, Transaction,
 };
 
 /// How many renewals are asked for while a lease lasts.
-const RENEWALS: u32 = 3;
+pub(crate) const RENEWALS: u32 = 3;
 /// The clock of timers may stand still while the machine sleeps, so a longer wait is parted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -49,6 +51,13 @@ impl Lease {
     pub(crate) async fn take(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
         let (clock, ttl_seconds) =
             (SystemClock::new(), ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)));
+        // Until a member measures time, the store would count this lease by wall clocks.
+        while !coordination.node().read_at(HERE, Store::measures_time).await? {
+            match coordination.execute(Command::MEASURE).await {
+                Err(error) if !error.may_have_happened() => return Err(error),
+                _ => {}
+            }
+        }
         let (asked, granted) = loop {
             let asked = clock.now();
             match coordination.execute(Command::Grant { lease: None, ttl_seconds }).await {
@@ -148,6 +157,15 @@ async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
     }
 }
 
+/// Until when a holder relies on its lease, now that the renewal which it has `asked` for is answered: the lease `lasts` so long, or has
+/// ended. [`Time::ZERO`] if it is lost.
+pub(crate) fn held_until(until: Time, mut asked: Time, lasts: Option<Duration>, now: Time) -> Time {
+    if mutated("lease/counted-from-the-answer") {
+        asked = now;
+    }
+    lasts.filter(|_| now < until).map_or(Time::ZERO, |lasts| until.max(asked + lasts))
+}
+
 /// Renews the lease until it is lost.
 async fn renew(
     coordination: Coordination,
@@ -169,12 +187,9 @@ async fn renew(
             }
             Some((asked, answer)) = renewals.next() => {
                 let Ok(Done::Renewed { ttls_seconds, .. }) = answer else { continue };
-                let lasts = if ttls_seconds == [0] { None } else { Some(asked + ttl) };
+                let lasts = (ttls_seconds != [0]).then_some(ttl);
                 // The clock is read while nobody else looks, so that a lease which was lost stays lost.
-                until.send_modify(|until| {
-                    let is_held = clock.now() < *until;
-                    *until = lasts.filter(|_| is_held).map_or(Time::ZERO, |lasts| lasts.max(*until));
-                });
+                until.send_modify(|until| *until = held_until(*until, asked, lasts, clock.now()));
             }
         }
         if clock.now() >= *until.borrow() {

@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use consensus_api::Index;
 use node::{Node, ReadLevel};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use crate::mutation::mutated;
 use crate::{Command, Store};
 
-/// How often time passes while there are leases: twice as often as it has to.
-const EVERY: Duration = Duration::from_millis(500);
 /// How long history is kept at least.
 pub(crate) const HISTORY_KEPT: Duration = Duration::from_secs(5 * 60);
 /// What this member has applied.
 const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Lets time pass for leases, as long as the node runs. [`Coordination`](crate::Coordination) does it for its node. Without that, **some node
-/// needs it**, best each, or leases end only as other commands come:
+/// needs it**, best each, or leases do not end in time:
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
@@ -26,23 +25,48 @@ const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// ```
 ///
 /// The leader does it for all, and another member if it does not. Without leases it does nothing. It holds the node: end that with
-/// [`Node::shutdown`], or abort this task.
+/// [`Node::shutdown`], or abort this task. Propose [`Command::MEASURE`] before the first grant, or that lease counts log time at first.
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
-    let (mut seen, mut looks) = (None, 0);
+    let (mut ticker, start) = (Ticker::default(), Instant::now());
     while node.status().stopped.is_none() {
-        sleep(EVERY).await;
-        let time = node.read_at(HERE, Store::time_of_leases).await.unwrap_or_default();
-        // Whoever writes lets time pass, too.
-        looks = if time == seen && time.is_some() { looks + 1 } else { 0 };
-        seen = time;
-        // With an engine that has no leader, the first one does it.
-        let leads = node.known_leader().is_none_or(|leader| leader == node.id());
-        if looks >= if leads { 1 } else { 2 } {
+        let clock_ms = node.read_at(HERE, Store::lease_clock_ms).await.unwrap_or_default();
+        let leads = node.known_leader() == Some(node.id());
+        match ticker.look(clock_ms, start.elapsed(), leads) {
             // If it fails there is no leader, and then no time shall pass.
-            let _ = node.propose(Command::Tick).await;
-            seen = node.read_at(HERE, Store::time_of_leases).await.unwrap_or_default();
-            looks = 0;
+            Some(elapsed) => drop(node.propose(elapsed).await),
+            None => sleep(Ticker::EVERY).await,
         }
+    }
+}
+
+/// The decisions of [`keep_time`], without a clock or a node: for a state machine of your own that holds a [`Store`].
+#[derive(Default, Debug)]
+pub struct Ticker {
+    /// What the clock of leases shows, and when this member first saw that.
+    seen: Option<(u64, Duration)>,
+}
+
+impl Ticker {
+    /// How often time passes while there are leases: twice as often as it has to.
+    pub const EVERY: Duration = Duration::from_millis(500);
+
+    /// Looks at [`Store::lease_clock_ms`] on this member. `now` is its monotonic clock, read after the store. With an engine that has no
+    /// leader, each member `leads`.
+    ///
+    /// If it returns a command, propose that, and look again when the request has ended. Otherwise look again after [`EVERY`](Self::EVERY).
+    pub fn look(&mut self, clock_ms: Option<u64>, now: Duration, leads: bool) -> Option<Command> {
+        if mutated("lease/wait-begins-at-each-look") {
+            self.seen = None;
+        }
+        // If the clock has moved, another member keeps time.
+        let seen = self.seen.take().filter(|(seen_ms, _)| Some(*seen_ms) == clock_ms);
+        let (since_ms, since) = seen.or(clock_ms.map(|clock_ms| (clock_ms, now)))?;
+        let waited = now.saturating_sub(since);
+        if waited < Self::EVERY * if leads { 1 } else { 2 } {
+            self.seen = Some((since_ms, since));
+            return None;
+        }
+        Some(Command::Elapsed { since_ms, waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX) })
     }
 }
 
@@ -66,6 +90,25 @@ mod tests {
 
     use super::*;
     use crate::{Put, Revision, Transaction};
+
+    #[test]
+    fn a_follower_measures_time_only_while_the_clock_of_leases_stands_still() {
+        let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
+        for (clock_ms, now) in
+            [(None, 0), (None, 2_000), (Some(7), 2_500), (Some(7), 3_000), (Some(9), 3_500)]
+        {
+            assert_eq!(ticker.look(clock_ms, at(now), false), None, "{now}");
+        }
+        assert_eq!(
+            ticker.look(Some(9), at(4_500), false),
+            Some(Command::Elapsed { since_ms: 9, waited_ms: 1_000 })
+        );
+        assert_eq!(ticker.look(Some(9), at(9_000), true), None, "the wait for a leader does not count");
+        assert_eq!(
+            ticker.look(Some(9), at(9_500), true),
+            Some(Command::Elapsed { since_ms: 9, waited_ms: 500 })
+        );
+    }
 
     #[tokio::test]
     async fn the_history_does_not_grow_for_ever() {

@@ -4,6 +4,7 @@ use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
+use crate::mutation::mutated;
 use crate::store::contents::Contents;
 use crate::store::leases::Leases;
 use crate::store::plan::Plan;
@@ -33,9 +34,12 @@ impl<'a> Draft<'a> {
         let Transaction { success, failure, .. } = transaction;
         let mut answers = Vec::new();
         self.carry_out(if succeeded { success } else { failure }, &mut plan, &mut answers);
-        let contents = self.contents;
-        contents.commit(self.events);
-        TransactionAnswer { revision: contents.revision(), succeeded, answers }
+        let mut revision = self.revision();
+        if mutated("store/revision-before-the-change") {
+            revision = self.contents.revision();
+        }
+        self.commit();
+        TransactionAnswer { revision, succeeded, answers }
     }
 
     fn carry_out(&mut self, operations: &[Operation], plan: &mut Plan, answers: &mut Vec<OperationAnswer>) {

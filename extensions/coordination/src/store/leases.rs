@@ -1,8 +1,12 @@
 //! [`Leases`]: which leases there are, when they end, and which keys end with them.
 //!
-//! **A lease never ends early.** Its time is the log's, which follows the clocks of a majority of the members. A pause between two entries
-//! counts for [`STEP_MAX_MS`] at most. So time stands still while there is no leader, and clients that could not renew a lease meanwhile get
-//! the rest of it afterwards. While there are leases, [`keep_time`](crate::keep_time) keeps the pauses shorter.
+//! **A lease never ends early.** Leases have a clock of their own, which no wall clock moves. A member reads it, waits by its monotonic
+//! clock, and proposes that it shows at least the sum ([`keep_time`](crate::keep_time)). So it runs no faster than the fastest monotonic
+//! clock, however many members do that and however late their commands come. One wait counts for [`STEP_MAX_MS`] at most: time stands still
+//! while there is no leader, and clients that could not renew a lease meanwhile get the rest of it afterwards.
+//!
+//! Until a member has measured time, the clock follows log time, in steps of the same limit. Log time may jump several times while
+//! members start whose wall clocks disagree by seconds, and then a lease may end early.
 //!
 //! A client counts from when it asked for the renewal, not from the answer, which may come late.
 
@@ -11,9 +15,12 @@ use consensus_api::LogTime;
 use imbl::{OrdMap, OrdSet};
 
 use crate::lease_id::LeaseId;
+use crate::mutation::mutated;
 
 /// The longest time that passes between two entries of the log, in milliseconds.
 pub(crate) const STEP_MAX_MS: u64 = 1000;
+/// In place of the time of the last entry, once members measure time: no entry is later, so log time counts no more.
+const MEASURED: LogTime = LogTime(u64::MAX);
 /// The shortest lease.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 /// The longest lease: 285 years.
@@ -22,7 +29,7 @@ pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// The leases of a store.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
-    /// The time of the last entry.
+    /// The time of the last entry, or [`MEASURED`].
     pub(crate) seen: LogTime,
     /// How much time has passed for leases, in milliseconds.
     pub(crate) clock_ms: u64,
@@ -32,8 +39,12 @@ pub(crate) struct Leases {
     digest: u64,
 }
 
-/// How much longer a lease lasts than its client is told: log time runs up to a tenth faster than any clock while it is corrected.
-const fn slack_ms(ttl_seconds: u64) -> u64 {
+/// How much longer a lease lasts than its client is told: a member's clock may run a tenth faster than the client's, and a wait may have
+/// begun before the renewal.
+fn slack_ms(ttl_seconds: u64) -> u64 {
+    if mutated("lease/no-slack") {
+        return 0;
+    }
     ttl_seconds * 100 + STEP_MAX_MS
 }
 
@@ -57,6 +68,19 @@ impl Leases {
     pub(crate) fn advance(&mut self, time: LogTime) {
         self.clock_ms += time.millis_since(self.seen).min(STEP_MAX_MS);
         self.seen = self.seen.max(time);
+    }
+
+    /// A member has seen the clock at `since_ms`, and has waited since.
+    pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
+        if !mutated("lease/log-time-counts") {
+            self.seen = MEASURED;
+        }
+        self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(STEP_MAX_MS));
+    }
+
+    /// Whether log time counts no more.
+    pub(crate) fn is_measured(&self) -> bool {
+        self.seen == MEASURED
     }
 
     /// A lease. It is one until its keys are deleted, which may be a little later than its time is over.
@@ -88,6 +112,9 @@ impl Leases {
     /// Begins the lease again. Returns how long it lasts; 0 if it has ended.
     pub(crate) fn renew(&mut self, id: LeaseId) -> u64 {
         let Some(lease) = self.by_id.get_mut(&id) else { return 0 };
+        if mutated("lease/renewal-not-counted") {
+            return lease.ttl_seconds;
+        }
         self.ends.remove(&(lease.end_ms, id));
         lease.end_ms = self.clock_ms + lease.ttl_seconds * 1000 + slack_ms(lease.ttl_seconds);
         self.ends.insert((lease.end_ms, id));

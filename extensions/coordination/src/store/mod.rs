@@ -11,7 +11,7 @@ mod tests;
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use consensus_api::{ApplyContext, Failure, StateMachine};
 
 use crate::command::{Answer, Command, Done};
 use crate::lease_id::LeaseId;
@@ -105,7 +105,10 @@ impl Store {
     }
 
     fn carry_out(&mut self, at: ApplyContext, command: Command) -> Answer {
-        self.leases.advance(at.time);
+        match command {
+            Command::Elapsed { since_ms, waited_ms } => self.leases.elapse(since_ms, waited_ms),
+            _ => self.leases.advance(at.time),
+        }
         let asked = self.contents.revision();
         self.end_leases();
         match command {
@@ -129,7 +132,7 @@ impl Store {
                 let ttls_seconds = leases.into_iter().map(|lease| self.leases.renew(lease)).collect();
                 Ok(Done::Renewed { revision, ttls_seconds })
             }
-            Command::Tick => Ok(Done::Revision(self.contents.revision())),
+            Command::Tick | Command::Elapsed { .. } => Ok(Done::Revision(self.contents.revision())),
         }
     }
 }
@@ -146,9 +149,14 @@ impl Store {
         })
     }
 
-    /// The time of the last entry, while there are leases.
-    pub(crate) fn time_of_leases(&self) -> Option<LogTime> {
-        self.leases.iter().next().map(|_| self.leases.seen)
+    /// How much time has passed for leases, while there are any.
+    pub fn lease_clock_ms(&self) -> Option<u64> {
+        self.leases.iter().next().map(|_| self.leases.clock_ms)
+    }
+
+    /// Whether leases count measured time only.
+    pub(crate) fn measures_time(&self) -> bool {
+        self.leases.is_measured()
     }
 
     /// All leases that have not ended.

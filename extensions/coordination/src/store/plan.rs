@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::condition::Condition;
 use crate::key_range::KeyRange;
+use crate::mutation::mutated;
 use crate::range_query::Detail;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
@@ -81,6 +82,7 @@ impl Planning<'_> {
         for condition in transaction.conditions {
             succeeds = succeeds && self.holds(condition)?;
         }
+        succeeds |= mutated("store/conditions-ignored");
         self.outcomes.push(succeeds);
         steps(if succeeds { transaction.success } else { transaction.failure })
             .try_for_each(|step| self.check(step))

@@ -6,8 +6,9 @@
 //! keys:       ( 1: u8  create  mod  version: u64  lease: i64  key_len  value_len: u32  key  value )*  0: u8
 //! changes:    ( 1: u8  revision: u64  ( 1 = put, 2 = delete: u8  lease: i64  key_len  value_len: u32  key  value )*  0: u8 )*  0: u8
 //! ```
-//! Integers are little-endian, and a lease of 0 is none. The keys are those just before the oldest revision that can be read. The changes
-//! since then give the state and its history, so that nothing is stored twice. The node puts a checksum around it.
+//! Integers are little-endian, and a lease of 0 is none. The time is `u64::MAX` once members measure the time of leases. The keys are those
+//! just before the oldest revision that can be read. The changes since then give the state and its history, so that nothing is stored twice.
+//! The node puts a checksum around it.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use consensus_api::{Failure, LogTime, Snapshot};
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
+use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
 
@@ -44,8 +46,11 @@ impl Snapshot for StoreSnapshot {
             write_numbers(out, [id.0.cast_unsigned(), lease.ttl_seconds, lease.end_ms])?;
         }
         out.write_all(&[END])?;
-        let mut written = Ok(());
-        contents.visit(&KeyRange::all(), contents.compacted().prev(), |pair| {
+        let (mut written, mut oldest) = (Ok(()), contents.compacted().prev());
+        if mutated("store/snapshot-of-the-newest-keys") {
+            oldest = contents.revision();
+        }
+        contents.visit(&KeyRange::all(), oldest, |pair| {
             if written.is_ok() {
                 written = write_pair(out, pair);
             }
@@ -120,10 +125,15 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
                 _ => events.push(contents.put(key, value, lease)),
             }
         }
+        if mutated("store/snapshot-without-previous") {
+            events.iter_mut().filter(|event| !event.is_delete).for_each(|event| event.before = None);
+        }
         contents.commit(events);
     }
     contents.set_revisions(revision, compacted);
-    contents.visit(&KeyRange::all(), revision, |pair| leases.move_key(&pair.key, None, pair.lease));
+    if !mutated("store/snapshot-detaches-keys") {
+        contents.visit(&KeyRange::all(), revision, |pair| leases.move_key(&pair.key, None, pair.lease));
+    }
     if !from.fill_buf()?.is_empty() {
         return Err(Failure("bytes are left over behind the snapshot".into()));
     }

@@ -7,6 +7,7 @@ use futures::task::AtomicWaker;
 
 use crate::event::Event;
 use crate::key_range::KeyRange;
+use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::contents::Contents;
 use crate::store::history::History;
@@ -16,7 +17,7 @@ use crate::watch::interests::{Interests, WatchId};
 pub(super) type Changed = (Revision, Arc<[Event]>);
 
 /// How many revisions wait for a watch. One that falls further behind reads them from the history again, so that it takes no memory.
-const WAITING_MAX: usize = if cfg!(test) { 3 } else { 1000 };
+pub(crate) const WAITING_MAX: usize = if cfg!(test) { 3 } else { 1000 };
 
 /// What has changed, and who watches it.
 #[derive(Debug)]
@@ -87,6 +88,9 @@ impl Hub {
         let next = state.revision.next();
         state.changes = contents.history().clone();
         (state.revision, state.compacted) = (contents.revision(), contents.compacted());
+        if mutated("watch/snapshot-skipped") {
+            return;
+        }
         for inbox in state.inboxes.values() {
             let mut waiting = lock(&inbox.waiting);
             let first = waiting.queue.front().map_or(next, |(revision, _)| *revision);
@@ -125,11 +129,19 @@ impl Inbox {
         }
         if waiting.queue.len() == WAITING_MAX {
             waiting.behind_from = waiting.queue.front().map(|(revision, _)| *revision);
+            if mutated("watch/full-queue-dropped") {
+                waiting.behind_from = Some(changed.0);
+            }
             waiting.queue = VecDeque::new();
         } else {
             waiting.queue.push_back(changed);
+            if mutated("watch/newest-first") {
+                waiting.queue.rotate_right(1);
+            }
         }
         drop(waiting);
-        self.waker.wake();
+        if !mutated("watch/nobody-woken") {
+            self.waker.wake();
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 
 use crate::event::Event;
 use crate::key_range::KeyRange;
+use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
 use crate::store::contents::Contents;
@@ -123,22 +124,33 @@ impl Watch {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             };
-            let (revision, changed) =
-                (*revision, changed.iter().filter(|(revision, _)| *revision >= self.first));
-            let events = changed.flat_map(|(_, events)| events.iter());
-            let events: Vec<_> =
-                events.filter(|event| self.range.contains(&event.now.key)).cloned().collect();
+            let events = changed.iter().flat_map(|(_, events)| events.iter());
+            let mut events: Vec<_> = events.filter(|event| self.shows(event)).cloned().collect();
+            if mutated("watch/revision-cut-short") {
+                events.truncate(2);
+            }
             if !events.is_empty() {
-                return Poll::Ready(Ok(Changes { revision, events }));
+                return Poll::Ready(Ok(Changes { revision: *revision, events }));
             }
         }
+    }
+
+    fn shows(&self, event: &Event) -> bool {
+        let mut has_begun = event.now.mod_revision >= self.first;
+        has_begun |= mutated("watch/begins-at-once");
+        let mut is_watched = self.range.contains(&event.now.key);
+        is_watched |= mutated("watch/whole-revision-shown");
+        has_begun && is_watched
     }
 
     /// The revision up to which this watch has seen everything. `None` while changes wait for it.
     pub fn progress(&self) -> Option<Revision> {
         let state = self.hub.state();
         let waiting = lock(&self.inbox.waiting);
-        let is_done = waiting.behind_from.is_none() && waiting.queue.is_empty();
+        let mut is_done = waiting.behind_from.is_none() && waiting.queue.is_empty();
+        if mutated("watch/progress-overtakes") {
+            is_done = waiting.behind_from.is_none();
+        }
         Some(state.revision).filter(|revision| is_done && *revision >= self.first.prev())
     }
 
@@ -149,7 +161,12 @@ impl Watch {
             let state = self.hub.state();
             (state.changes.clone(), state.revision, state.compacted)
         };
-        if first < compacted {
+        let mut is_gone = first < compacted;
+        is_gone &= !mutated("watch/compaction-unnoticed");
+        if mutated("watch/refused-at-the-compaction") {
+            is_gone = first <= compacted;
+        }
+        if is_gone {
             return Err(Refusal::Compacted { asked: first, compacted });
         }
         let concerns = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));
@@ -167,6 +184,9 @@ impl Watch {
         let state = self.hub.state();
         let mut waiting = lock(&self.inbox.waiting);
         waiting.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);
+        if mutated("watch/history-read-twice") {
+            waiting.behind_from = waiting.behind_from.map(Revision::prev);
+        }
         Ok(found)
     }
 }

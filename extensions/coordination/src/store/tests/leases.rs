@@ -54,6 +54,34 @@ fn time_without_a_leader_does_not_count() {
 }
 
 #[test]
+fn jumps_of_log_time_end_no_lease_once_time_is_measured() {
+    let mut log = Log::default();
+    log.apply(Command::MEASURE).unwrap();
+    let lease = grant(&mut log, 2);
+    log.store = restored(&log.store);
+    log.wait(60_000);
+    assert_eq!(log.store.lease(lease).unwrap().left_seconds, 2);
+}
+
+#[test]
+fn a_wait_counts_once_and_for_a_second_at_most() {
+    let mut log = Log::default();
+    let lease = grant(&mut log, 2);
+    let mut elapse = |since_ms, waited_ms| {
+        log.apply(Command::Elapsed { since_ms, waited_ms }).unwrap();
+        log.store.lease_clock_ms()
+    };
+    assert_eq!(
+        [elapse(0, 500), elapse(0, 600), elapse(0, 500)],
+        [500, 600, 600].map(Some),
+        "of three members"
+    );
+    assert_eq!([elapse(600, u64::MAX), elapse(u64::MAX, 1_000)], [1_600, 2_600].map(Some));
+    assert_eq!([elapse(2_600, 599), elapse(3_199, 1)], [Some(3_199), None]);
+    assert_eq!(log.store.lease(lease), None);
+}
+
+#[test]
 fn a_lease_is_refused_for_its_number_or_length() {
     let mut log = Log::default();
     let grant =

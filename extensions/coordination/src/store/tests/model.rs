@@ -1,126 +1,11 @@
 //! The store beside a naive model that keeps a whole copy of the keys for each revision.
 
-use std::collections::BTreeMap;
-
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::transaction::steps::{Branches, Step, steps};
-use crate::{Detail, Direction, KeyValue, OrderBy, Property, RangeAnswer, Relation};
-
-type Keys = BTreeMap<Bytes, KeyValue>;
-
-/// All keys at each revision, from that of the new store on.
-struct Model {
-    states: Vec<Keys>,
-    compacted: u64,
-}
-
-impl Model {
-    fn revision(&self) -> Revision {
-        Revision(self.states.len() as u64)
-    }
-
-    fn range(&self, keys: &Keys, query: &RangeQuery) -> RangeAnswer {
-        let within = keys.values().filter(|pair| query.range.contains(&pair.key));
-        let count = within.clone().count() as u64;
-        let mut pairs: Vec<_> = within.filter(|pair| query.includes(pair)).cloned().collect();
-        pairs.sort_by(|one, other| query.compare(one, other));
-        let limit = query.limit.map_or(usize::MAX, |limit| limit as usize);
-        let has_more = pairs.len() > limit;
-        pairs.truncate(limit);
-        RangeAnswer { revision: self.revision(), pairs, has_more, count }
-    }
-
-    fn state_at(&self, revision: Option<Revision>) -> Option<&Keys> {
-        let revision = revision.unwrap_or(self.revision()).0;
-        if revision < self.compacted { None } else { self.states.get((revision as usize).max(1) - 1) }
-    }
-
-    fn holds(&self, condition: &Condition) -> bool {
-        let pairs = self.states.last().unwrap().values();
-        let mut within = pairs.filter(|pair| condition.range.contains(&pair.key)).peekable();
-        match within.peek() {
-            Some(_) => within.all(|pair| condition.holds_for(Some(pair))),
-            None => condition.holds_for(None),
-        }
-    }
-
-    /// Carries out operations on `keys`. `None` if one cannot be.
-    fn carry_out(
-        &self,
-        transaction: Branches<'_>,
-        keys: &mut Keys,
-        answers: &mut Vec<OperationAnswer>,
-    ) -> Option<bool> {
-        let (next, before) = (self.revision().next(), self.states.last().unwrap());
-        let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
-        for step in steps(if succeeded { transaction.success } else { transaction.failure }) {
-            let answer = match step {
-                Step::Range(query) => {
-                    let state = self.state_at(query.revision)?;
-                    let mut answer = self.range(if query.revision.is_some() { state } else { keys }, query);
-                    let changes = answers.iter().any(changes);
-                    answer.revision = if changes { next } else { self.revision() };
-                    OperationAnswer::Range(answer)
-                }
-                Step::Put(put) => {
-                    let old = keys.get(&put.key).cloned();
-                    let value = put.value.clone().or_else(|| Some(before.get(&put.key)?.value.clone()))?;
-                    let now = KeyValue {
-                        key: put.key.clone(),
-                        value,
-                        create_revision: old.as_ref().map_or(next, |old| old.create_revision),
-                        mod_revision: next,
-                        version: old.as_ref().map_or(0, |old| old.version) + 1,
-                        lease: None,
-                    };
-                    keys.insert(put.key.clone(), now);
-                    OperationAnswer::Put(old.filter(|_| put.returns_previous))
-                }
-                Step::Delete(delete) => {
-                    let gone: Vec<_> =
-                        keys.values().filter(|pair| delete.range.contains(&pair.key)).cloned().collect();
-                    gone.iter().for_each(|pair| drop(keys.remove(&pair.key)));
-                    let count = gone.len() as u64;
-                    OperationAnswer::Delete {
-                        count,
-                        previous: if delete.returns_previous { gone } else { Vec::new() },
-                    }
-                }
-                Step::Transaction(inner) => {
-                    let at = answers.len();
-                    answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
-                    let succeeded = self.carry_out(inner, keys, answers)?;
-                    let own = (answers.len() - at - 1) as u32;
-                    answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
-                    continue;
-                }
-            };
-            answers.push(answer);
-        }
-        Some(succeeded)
-    }
-
-    fn transact(&mut self, transaction: &Transaction) -> Option<TransactionAnswer> {
-        transaction.check().ok()?;
-        let (mut keys, mut answers) = (self.states.last().unwrap().clone(), Vec::new());
-        let succeeded = self.carry_out(Branches::of(transaction), &mut keys, &mut answers)?;
-        if answers.iter().any(changes) {
-            self.states.push(keys);
-        }
-        Some(TransactionAnswer { revision: self.revision(), succeeded, answers })
-    }
-}
-
-fn changes(answer: &OperationAnswer) -> bool {
-    match answer {
-        OperationAnswer::Put(_) => true,
-        OperationAnswer::Delete { count, .. } => *count > 0,
-        _ => false,
-    }
-}
+use crate::tests::model::Model;
+use crate::{Detail, Direction, OrderBy, Property, Relation};
 
 fn key() -> impl Strategy<Value = Bytes> {
     prop::sample::select(vec!["a", "a0", "ab", "b", "c"]).prop_map(Bytes::from)
@@ -201,27 +86,16 @@ enum Action {
 fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
     let contents = store.contents();
     for query in queries {
-        let wanted = model.state_at(query.revision).filter(|_| query.revision <= Some(model.revision()));
-        let wanted = wanted.map(|keys| model.range(keys, query));
-        assert_eq!(contents.range(query).ok(), wanted, "{query:?}");
+        let wanted = model.read(query, (model.compacted, model.revision()));
+        assert_eq!(contents.range(query), wanted, "{query:?}");
         let without = query.clone().detail(Detail::Count);
-        assert_eq!(
-            contents.range(&without).ok().map(|answer| answer.count),
-            wanted.map(|answer| answer.count)
-        );
+        assert_eq!(contents.range(&without).map(|answer| answer.count), wanted.map(|answer| answer.count));
     }
-    for (revision, events) in contents.changes_from(Revision(2)) {
-        let [before, after] = [revision.prev(), revision].map(|at| &model.states[at.0 as usize - 1]);
-        let mut state = before.clone();
-        for event in events.iter() {
-            assert_eq!(event.before.as_deref(), state.get(&event.now.key), "{revision}");
-            match (!event.is_delete).then_some(&event.now) {
-                Some(now) => drop(state.insert(now.key.clone(), now.as_ref().clone())),
-                None => drop(state.remove(&event.now.key)),
-            }
-        }
-        assert_eq!(&state, after, "{revision}");
-    }
+    let events = contents.changes_from(Revision::ZERO).flat_map(|(_, events)| events.iter().cloned());
+    assert_eq!(
+        events.collect::<Vec<_>>(),
+        model.changes(&KeyRange::all(), model.compacted, model.revision())
+    );
 }
 
 proptest! {
@@ -235,18 +109,17 @@ proptest! {
         queries in vec(query(), 4),
     ) {
         let mut log = Log::default();
-        let mut model = Model { states: vec![Keys::new()], compacted: 0 };
+        let mut model = Model::default();
         for action in actions {
             match action {
                 Action::Transact(transaction) => {
-                    let answer = log.apply(Command::Transaction(transaction.clone())).ok();
+                    let answer = log.apply(Command::Transaction(transaction.clone()));
                     let wanted = model.transact(&transaction).map(Done::Transaction);
                     prop_assert_eq!(answer, wanted, "{:?}", transaction);
                 }
                 Action::Compact(revision) => {
-                    let compacts = revision > model.compacted && revision <= model.revision().0;
-                    prop_assert_eq!(log.apply(Command::Compact(Revision(revision))).is_ok(), compacts);
-                    model.compacted = if compacts { revision } else { model.compacted };
+                    let wanted = model.compact(Revision(revision), model.revision()).map(Done::Revision);
+                    prop_assert_eq!(log.apply(Command::Compact(Revision(revision))), wanted);
                 }
                 Action::Restore => {
                     let restored = restored(&log.store);

@@ -1,0 +1,87 @@
+//! The store's seeded bugs: each law alone catches those of its kind.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use consensus_api::Engine;
+use paxos::Paxos;
+use quorate::Raft;
+
+use super::laws::{self, Law};
+use super::service::Service;
+use super::{LOG_TIME_JUMPS, SEEDS_MAX, options, run_of};
+use crate::mutation;
+
+/// A law, a bug that breaks it, and what goes wrong.
+#[rustfmt::skip] // a table
+const BUGS: &[(Law, &str, &str)] = &[
+    (laws::ANSWERS, "store/conditions-ignored", "a transaction succeeds whatever its conditions say"),
+    (laws::STATES, "store/snapshot-detaches-keys", "after a restore, leases have no keys"),
+    (laws::READS, "store/snapshot-of-the-newest-keys", "a snapshot begins its history with the newest keys"),
+    (laws::REAL_TIME, "store/revision-before-the-change", "a transaction answers with the revision before its own"),
+    (laws::FILTER, "watch/whole-revision-shown", "a watch gets the changes of other keys in the same revision"),
+    (laws::ORDERED, "watch/newest-first", "the queue of a watch is a stack"),
+    (laws::UNIQUE, "watch/history-read-twice", "a watch that is behind reads its last revision again"),
+    (laws::ATOMIC, "watch/revision-cut-short", "a watch gets two changes at most"),
+    (laws::RELIABLE, "watch/full-queue-dropped", "a slow watch loses what waited for it"),
+    (laws::RELIABLE, "watch/snapshot-skipped", "a watch goes on behind a snapshot, without the changes in it"),
+    (laws::RELIABLE, "watch/compaction-unnoticed", "a watch goes on behind a compaction, and is not refused"),
+    (laws::RESUMABLE, "watch/begins-at-once", "a watch from a later revision gets earlier ones"),
+    (laws::BOOKMARKABLE, "watch/progress-overtakes", "progress is announced while changes wait in the queue"),
+    (laws::PREVIOUS, "store/snapshot-without-previous", "after a restore, puts in the history look like creations"),
+    (laws::COMPACTED, "watch/refused-at-the-compaction", "a watch from the oldest revision left is refused"),
+    (laws::WOKEN, "watch/nobody-woken", "a change is queued, and the watcher sleeps on"),
+    (laws::NOT_EARLY, "lease/renewal-not-counted", "a renewal is answered, and the lease ends as before"),
+    (laws::NOT_EARLY, "lease/no-slack", "a wait that began before the renewal shortens the lease"),
+    (laws::NOT_EARLY, "lease/log-time-counts", "jumps of log time move the clock of leases"),
+    (laws::LOST_FIRST, "lease/counted-from-the-answer", "a holder counts from the answer to its renewal"),
+    (laws::ENDS, "lease/wait-begins-at-each-look", "no member ever finds that time has passed"),
+];
+
+/// The first seed in which this law, alone, catches the bug.
+fn hunt<E: Engine>(law: Law, bug: &'static str, mut seeds: impl Iterator<Item = u64>) -> Option<u64> {
+    mutation::ON.set(Some(bug));
+    let caught = seeds.find(|seed| {
+        // The simulator's own checkers cost time and know nothing of the store. This one looks at the end only.
+        let mut run = run_of(*seed).watched_by("answers").serving(Service::new(*seed, Some(law)));
+        run.go_with::<E>(|_| options::<E>()).is_err_and(|failed| failed.0.property == law)
+    });
+    mutation::ON.set(None);
+    caught
+}
+
+#[test]
+fn each_law_alone_catches_its_seeded_bugs() {
+    for (law, bug, what) in BUGS {
+        // Every fourth seed has the same kind of plan.
+        let like = |first: u64| (first..).step_by(4).take(SEEDS_MAX as usize);
+        let caught = match *bug {
+            "lease/log-time-counts" => hunt::<Paxos>(law, bug, like(LOG_TIME_JUMPS)),
+            _ if bug.contains("snapshot") => hunt::<Raft>(law, bug, like(2)),
+            _ => hunt::<Raft>(law, bug, 0..SEEDS_MAX),
+        };
+        println!("{bug}: seed {caught:?}");
+        assert!(caught.is_some(), "{what} ({bug}), and \"{law}\" holds");
+    }
+}
+
+#[test]
+fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
+    assert_eq!(BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(), laws::ALL.into());
+    let mut in_code = BTreeSet::new();
+    bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    assert_eq!(in_code, BUGS.iter().map(|row| row.1.to_owned()).collect());
+}
+
+fn bugs_in(folder: &Path, names: &mut BTreeSet<String>) {
+    for path in fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()) {
+        if path.is_dir() {
+            bugs_in(&path, names);
+        } else {
+            let text = fs::read_to_string(&path).unwrap();
+            let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
+            names.extend(found.map(|(name, _)| name.to_owned()));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The store in the simulator: real replicas on each engine under all faults, with watchers, holders of leases and other clients.
+//!
+//! These are unit tests, because here the queues of watches are short enough to overflow, and the seeded bugs can be switched on.
+//! `QUORATE_SEEDS=100..2000` runs a longer campaign, `QUORATE_SEEDS=7..8` one seed again.
+
+mod bugs;
+#[path = "../../../../tests/simulation/files.rs"]
+mod files;
+mod holders;
+mod laws;
+pub(crate) mod model;
+mod order;
+mod requests;
+mod service;
+mod watchers;
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use consensus_api::Engine;
+use paxos::{MultiPaxos, MultiPaxosConfig, Paxos};
+use quorate::Raft;
+use testkit::simulator::{Faults, Plan, Report, Run};
+
+use self::service::Service;
+
+/// Events before faults stop.
+const STEPS: u64 = 5_000;
+/// So many seeds run at least, and so many at most while some kind of event has not occurred.
+const SEEDS_MIN: u64 = 8;
+const SEEDS_MAX: u64 = 100;
+
+/// On leaderless Paxos, members start while their wall clocks disagree: log time jumps more than once within the life of a lease.
+const LOG_TIME_JUMPS: u64 = 103;
+
+/// What has to occur on each engine, or a law was not put to the test.
+#[rustfmt::skip] // by subject
+const EVENTS: &[&str] = &[
+    "crashes", "crashes in a step", "blackouts", "partitions", "pauses", "connections broken", "wall clocks jumped", "outcomes unknown",
+    "disk errors", "full disks", "disks damaged", "disks wiped", "snapshots received", "snapshots restored",
+    "transactions that changed keys", "conditions that failed", "commands refused by the store", "compactions",
+    "reads of the present", "reads of the past", "reads of compacted revisions", "reads of the future",
+    "watches from now on", "watches from the past", "watches from the future", "watches refused as compacted",
+    "watches resumed on another member", "watches resumed on a member that lags", "watches too slow for their queue",
+    "watches fed from a snapshot", "progress withheld", "progress beyond the last change",
+    "several revisions shown at once", "revisions of several changes shown", "deletes of leased keys shown",
+    "leases renewed", "renewals too late", "leases revoked", "leases expired", "leases restored",
+    "leases lost by living holders", "ticks",
+];
+/// And where one leads and members change.
+const EVENTS_WITH_LEADERS: &[&str] = &[
+    "leaders deposed",
+    "leadership handed over",
+    "learners added",
+    "voters promoted",
+    "members removed",
+    "ticks of followers",
+];
+
+/// The faults of a seed. Three seeds of four have more of some, which are rare in runs this short.
+fn plan(seed: u64) -> Plan {
+    let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
+    let drawn = Faults { session_clients: 0, ..plan.faults() };
+    let faults = match seed % 4 {
+        0 => drawn,
+        1 => Faults { disk_damage_every_ms: 4_000, disk_wipe_every_ms: 4_000, change_every_ms: 0, ..drawn },
+        // Members fall behind while they run, so that snapshots arrive under their watches.
+        2 => Faults {
+            partition_every_ms: 4_000,
+            snapshot_every_entries: 5,
+            keep_bytes_max: 0,
+            crash_every_ms: 0,
+            change_every_ms: 0,
+            ..drawn
+        },
+        // Log time is at its worst while clocks disagree and members start.
+        _ => Faults {
+            wall_skew_max_ms: 5_000,
+            wall_jump_every_ms: 1_000,
+            drift_max_permille: 50,
+            crash_every_ms: 2_000,
+            down_max_ms: 500,
+            ..drawn
+        },
+    };
+    Plan { faults: Some(faults), nodes: (seed % 4 == 2).then_some(3), ..plan }
+}
+
+/// Odd seeds run on the real log of files, whose disks can fail.
+fn run_of(seed: u64) -> Run {
+    let run = Run::of(plan(seed));
+    if seed % 2 == 1 { run.on(|_, seed| files::Files::new(seed)) } else { run }
+}
+
+fn options<E: Engine>() -> E::Options {
+    let mut options = E::Options::default();
+    // A change of membership takes effect a window later.
+    if let Some(options) = (&mut options as &mut dyn Any).downcast_mut::<MultiPaxosConfig>() {
+        options.window_entries_max = 32;
+    }
+    options
+}
+
+fn simulate<E: Engine>(seed: u64) -> Report {
+    let mut run = run_of(seed).serving(Service::new(seed, None)).telling();
+    run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
+        let (told, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
+        panic!(
+            "{told}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults",
+            failed.0.property, failed.0.what
+        )
+    })
+}
+
+fn seeds_asked_for() -> Option<Range<u64>> {
+    let range = std::env::var("QUORATE_SEEDS").ok()?;
+    let (from, to) = range.split_once("..").expect("a range of seeds, such as 7..8");
+    Some(from.parse().unwrap()..to.parse().unwrap())
+}
+
+fn sample<E: Engine>() {
+    if let Some(seeds) = seeds_asked_for() {
+        return seeds.for_each(|seed| drop(simulate::<E>(seed)));
+    }
+    let mut counts = BTreeMap::<_, u64>::new();
+    let mut absent: Vec<_> =
+        EVENTS.iter().chain(EVENTS_WITH_LEADERS.iter().filter(|_| E::CAPABILITIES.leader)).collect();
+    for seed in 0..SEEDS_MAX {
+        for (what, count) in simulate::<E>(seed).counts {
+            *counts.entry(what).or_default() += count;
+        }
+        absent.retain(|event| counts.get(*event).is_none_or(|count| *count == 0));
+        if absent.is_empty() && seed + 1 >= SEEDS_MIN {
+            return println!("engine {}: {} seeds, {counts:?}", E::NAME, seed + 1);
+        }
+    }
+    panic!("never happened, so nothing was shown of it: {absent:?}");
+}
+
+#[test]
+fn the_laws_hold_under_all_faults_on_raft() {
+    sample::<Raft>();
+}
+
+#[test]
+fn the_laws_hold_under_all_faults_on_multi_paxos() {
+    sample::<MultiPaxos>();
+}
+
+#[test]
+fn the_laws_hold_under_all_faults_on_leaderless_paxos() {
+    sample::<Paxos>();
+}
+
+#[test]
+fn jumps_of_log_time_end_no_lease_early() {
+    simulate::<Paxos>(LOG_TIME_JUMPS);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run() {
+    let (one, other) = (simulate::<Raft>(2), simulate::<Raft>(2));
+    assert_eq!((one.trace, one.counts), (other.trace, other.counts));
+}

@@ -1,0 +1,218 @@
+//! [`Model`]: a naive store that keeps a whole copy of the keys for each revision. It has no clock: its user says when a lease ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::transaction::PutLease;
+use crate::transaction::steps::{Branches, Step, steps};
+use crate::{
+    Condition, Event, KeyRange, KeyValue, LeaseId, OperationAnswer, Put, RangeAnswer, RangeQuery, Refusal,
+    Revision, Transaction, TransactionAnswer,
+};
+
+pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
+
+#[derive(Debug)]
+pub(crate) struct Model {
+    /// All keys at each revision, from that of the new store on.
+    states: Vec<Keys>,
+    /// All changes ever, in order.
+    events: Vec<Event>,
+    pub(crate) compacted: Revision,
+    /// With their TTLs.
+    pub(crate) leases: BTreeMap<LeaseId, u64>,
+}
+
+impl Default for Model {
+    fn default() -> Self {
+        Self {
+            states: vec![Keys::new()],
+            events: Vec::new(),
+            compacted: Revision::ZERO,
+            leases: BTreeMap::new(),
+        }
+    }
+}
+
+/// The next revision, while a request makes it.
+struct Draft {
+    revision: Revision,
+    keys: Keys,
+    events: Vec<Event>,
+}
+
+impl Draft {
+    fn delete(&mut self, is_gone: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
+        let gone: Vec<_> = self.keys.values().filter(|pair| is_gone(pair)).cloned().collect();
+        for pair in &gone {
+            self.keys.remove(&pair.key);
+            let now = KeyValue { key: pair.key.clone(), mod_revision: self.revision, ..KeyValue::default() };
+            self.events.push(Event { now: now.into(), before: Some(pair.clone().into()), is_delete: true });
+        }
+        gone
+    }
+}
+
+fn range(keys: &Keys, query: &RangeQuery, revision: Revision) -> RangeAnswer {
+    let within = keys.values().filter(|pair| query.range.contains(&pair.key));
+    let count = within.clone().count() as u64;
+    let mut pairs: Vec<_> = within.filter(|pair| query.includes(pair)).cloned().collect();
+    pairs.sort_by(|one, other| query.compare(one, other));
+    let limit = query.limit.map_or(usize::MAX, |limit| limit as usize);
+    let has_more = pairs.len() > limit;
+    pairs.truncate(limit);
+    RangeAnswer { revision, pairs, has_more, count }
+}
+
+/// Reading.
+impl Model {
+    pub(crate) fn revision(&self) -> Revision {
+        Revision(self.states.len() as u64)
+    }
+
+    pub(crate) fn keys_at(&self, revision: Revision) -> &Keys {
+        &self.states[revision.prev().0 as usize]
+    }
+
+    /// What a store answers that has reached `newest`, and was compacted up to `compacted`.
+    pub(crate) fn read(
+        &self,
+        query: &RangeQuery,
+        (compacted, newest): (Revision, Revision),
+    ) -> Result<RangeAnswer, Refusal> {
+        match query.revision.unwrap_or(newest) {
+            asked if asked > newest => Err(Refusal::Future { asked, newest }),
+            asked if asked < compacted => Err(Refusal::Compacted { asked, compacted }),
+            asked => Ok(range(self.keys_at(asked), query, newest)),
+        }
+    }
+
+    /// The changes of these keys in these revisions, both included.
+    pub(crate) fn changes(&self, range: &KeyRange, first: Revision, last: Revision) -> Vec<Event> {
+        let since = &self.events[self.events.partition_point(|event| event.now.mod_revision < first)..];
+        let within = since.iter().take_while(|event| event.now.mod_revision <= last);
+        within.filter(|event| range.contains(&event.now.key)).cloned().collect()
+    }
+
+    fn holds(&self, condition: &Condition) -> bool {
+        let pairs = self.keys_at(self.revision()).values();
+        let mut within = pairs.filter(|pair| condition.range.contains(&pair.key)).peekable();
+        match within.peek() {
+            Some(_) => within.all(|pair| condition.holds_for(Some(pair))),
+            None => condition.holds_for(None),
+        }
+    }
+}
+
+/// Changing.
+impl Model {
+    pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
+        transaction.check()?;
+        let (mut draft, mut answers) = (self.draft(), Vec::new());
+        let succeeded = self.carry_out(Branches::of(transaction), &mut draft, &mut answers)?;
+        self.commit(draft);
+        Ok(TransactionAnswer { revision: self.revision(), succeeded, answers })
+    }
+
+    /// `newest` is the last revision that the client can know of.
+    pub(crate) fn compact(&mut self, asked: Revision, newest: Revision) -> Result<Revision, Refusal> {
+        if asked > newest {
+            return Err(Refusal::Future { asked, newest });
+        }
+        if asked <= self.compacted {
+            return Err(Refusal::Compacted { asked, compacted: self.compacted });
+        }
+        self.compacted = asked;
+        Ok(self.revision())
+    }
+
+    pub(crate) fn end_lease(&mut self, lease: LeaseId) -> Result<Revision, Refusal> {
+        self.leases.remove(&lease).ok_or(Refusal::NoLease(lease))?;
+        let mut draft = self.draft();
+        draft.delete(|pair| pair.lease == Some(lease));
+        self.commit(draft);
+        Ok(self.revision())
+    }
+
+    fn draft(&self) -> Draft {
+        let revision = self.revision();
+        Draft { revision: revision.next(), keys: self.keys_at(revision).clone(), events: Vec::new() }
+    }
+
+    fn commit(&mut self, draft: Draft) {
+        if !draft.events.is_empty() {
+            self.states.push(draft.keys);
+            self.events.extend(draft.events);
+        }
+    }
+
+    fn carry_out(
+        &self,
+        transaction: Branches<'_>,
+        draft: &mut Draft,
+        answers: &mut Vec<OperationAnswer>,
+    ) -> Result<bool, Refusal> {
+        let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
+        for step in steps(if succeeded { transaction.success } else { transaction.failure }) {
+            let answer = match step {
+                Step::Range(query) => {
+                    let revision = if draft.events.is_empty() { self.revision() } else { draft.revision };
+                    OperationAnswer::Range(match query.revision {
+                        Some(_) => {
+                            RangeAnswer { revision, ..self.read(query, (self.compacted, self.revision()))? }
+                        }
+                        None => range(&draft.keys, query, revision),
+                    })
+                }
+                Step::Put(put) => {
+                    OperationAnswer::Put(self.put(put, draft)?.filter(|_| put.returns_previous))
+                }
+                Step::Delete(delete) => {
+                    let gone = draft.delete(|pair| delete.range.contains(&pair.key));
+                    let count = gone.len() as u64;
+                    let previous = if delete.returns_previous { gone } else { Vec::new() };
+                    OperationAnswer::Delete { count, previous }
+                }
+                Step::Transaction(inner) => {
+                    let at = answers.len();
+                    answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
+                    let succeeded = self.carry_out(inner, draft, answers)?;
+                    let own = (answers.len() - at - 1) as u32;
+                    answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
+                    continue;
+                }
+            };
+            answers.push(answer);
+        }
+        Ok(succeeded)
+    }
+
+    /// Returns what was there before.
+    fn put(&self, put: &Put, draft: &mut Draft) -> Result<Option<KeyValue>, Refusal> {
+        let kept = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
+        let value = match &put.value {
+            Some(value) => value.clone(),
+            None => kept()?.value.clone(),
+        };
+        let lease = match put.lease {
+            PutLease::None => None,
+            PutLease::Some(lease) if self.leases.contains_key(&lease) => Some(lease),
+            PutLease::Some(lease) => return Err(Refusal::NoLease(lease)),
+            PutLease::Keep => kept()?.lease,
+        };
+        let old = draft.keys.get(&put.key).cloned();
+        let now = KeyValue {
+            key: put.key.clone(),
+            value,
+            create_revision: old.as_ref().map_or(draft.revision, |old| old.create_revision),
+            mod_revision: draft.revision,
+            version: old.as_ref().map_or(0, |old| old.version) + 1,
+            lease,
+        };
+        draft.keys.insert(put.key.clone(), now.clone());
+        draft.events.push(Event { now: now.into(), before: old.clone().map(Arc::new), is_delete: false });
+        Ok(old)
+    }
+}

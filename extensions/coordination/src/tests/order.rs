@@ -1,0 +1,138 @@
+//! [`Order`]: the one order of commands, replayed through the model, and each replica beside it.
+//!
+//! The first node that applies a command gives it its place. So a command whose client never learns the outcome has one too, and the
+//! checker needs no search.
+
+use consensus_api::NodeId;
+
+use super::laws::{ANSWERS, Findings, READS, STATES};
+use super::model::Model;
+use crate::store::leases::TTL_SECONDS_MIN;
+use crate::{Answer, Command, Done, KeyRange, LeaseId, RangeQuery, Refusal, Revision, Store};
+
+/// The store of a node, since the node's last start.
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) node: NodeId,
+    pub(super) store: Store,
+    /// How many commands its state holds.
+    pub(super) applied: usize,
+}
+
+/// What the model answered to a command, and where it stood then.
+#[derive(Debug)]
+struct Step {
+    answer: Answer,
+    compacted: Revision,
+    revision: Revision,
+    leases: Vec<LeaseId>,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Order {
+    pub(super) model: Model,
+    steps: Vec<Step>,
+}
+
+impl Order {
+    /// Whether the replica is the first to have applied its last command.
+    pub(super) fn is_new(&self, replica: &Replica) -> bool {
+        replica.applied > self.steps.len()
+    }
+
+    /// The oldest and the newest revision that the replica has to hold.
+    pub(super) fn revisions(&self, replica: &Replica) -> (Revision, Revision) {
+        let step = self.steps[..replica.applied].last();
+        step.map_or((Revision::ZERO, Revision::FIRST), |step| (step.compacted, step.revision))
+    }
+
+    /// The model follows the first store that has applied a command. Returns the leases whose time the store took to be over.
+    pub(super) fn extend(&mut self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
+        let newest = self.model.revision();
+        let expired = self.expired(command, answer, store);
+        for lease in &expired {
+            self.model.end_lease(*lease).unwrap();
+        }
+        let model = &mut self.model;
+        let answer = match command {
+            Command::Transaction(transaction) => model.transact(transaction).map(Done::Transaction),
+            Command::Compact(revision) => model.compact(*revision, newest).map(Done::Revision),
+            Command::Grant { lease, ttl_seconds } => {
+                let chosen = if let Ok(Done::Granted { lease, .. }) = answer { *lease } else { LeaseId(0) };
+                grant(model, lease.unwrap_or(chosen), *ttl_seconds)
+            }
+            Command::Revoke(lease) => model.end_lease(*lease).map(Done::Revision),
+            Command::Renew(leases) => {
+                let ttls = leases.iter().map(|lease| model.leases.get(lease).copied().unwrap_or_default());
+                Ok(Done::Renewed { revision: model.revision(), ttls_seconds: ttls.collect() })
+            }
+            Command::Tick | Command::Elapsed { .. } => Ok(Done::Revision(model.revision())),
+        };
+        let leases = model.leases.keys().copied().collect();
+        self.steps.push(Step { answer, compacted: model.compacted, revision: model.revision(), leases });
+        expired
+    }
+
+    /// When leases expire, and which one first, is the store's choice: the laws of leases judge it.
+    fn expired(&self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
+        let has_expired = |lease: &LeaseId| match command {
+            Command::Revoke(revoked) if revoked == lease => answer.is_err(),
+            Command::Grant { lease: Some(granted), .. } if granted == lease => answer.is_ok(),
+            _ => store.lease(*lease).is_none(),
+        };
+        let mut expired: Vec<_> = self.model.leases.keys().copied().filter(has_expired).collect();
+        let (newest, keys) = (self.model.revision(), self.model.keys_at(self.model.revision()));
+        expired.sort_by_key(|lease| {
+            let mut events =
+                store.contents().changes_from(newest.next()).flat_map(|(_, events)| events.iter());
+            events.position(|event| keys.get(&event.now.key).is_some_and(|pair| pair.lease == Some(*lease)))
+        });
+        expired
+    }
+
+    /// A replica has applied a command.
+    pub(super) fn check_answer(&self, replica: &Replica, answer: &Answer, findings: &mut Findings) {
+        let (node, wanted) = (replica.node, &self.steps[replica.applied - 1].answer);
+        findings.require(ANSWERS, answer == wanted, || format!("node {node}: {answer:?}, not {wanted:?}"));
+    }
+
+    /// A replica has applied a command, or restored a snapshot.
+    pub(super) fn check_state(&self, replica: &Replica, findings: &mut Findings) {
+        let Some(step) = self.steps[..replica.applied].last() else { return };
+        let Replica { node, store, .. } = replica;
+        let (all, revisions) = (RangeQuery::new(KeyRange::all()), self.revisions(replica));
+        let held = (store.contents().compacted(), store.contents().range(&all));
+        let wanted = (step.compacted, self.model.read(&all, revisions));
+        findings.require(STATES, held == wanted, || format!("node {node}: {held:?}, not {wanted:?}"));
+        let pairs = self.model.keys_at(step.revision).values();
+        let keys_of =
+            |lease| pairs.clone().filter(move |pair| pair.lease == Some(lease)).map(|pair| pair.key.clone());
+        let held: Vec<_> = store.leases().map(|lease| (lease, store.lease(lease).unwrap().keys)).collect();
+        let wanted: Vec<(_, Vec<_>)> =
+            step.leases.iter().map(|lease| (*lease, keys_of(*lease).collect())).collect();
+        findings.require(STATES, held == wanted, || format!("node {node}: {held:?}, not {wanted:?}"));
+    }
+
+    /// A replica is read.
+    pub(super) fn check_read(&self, replica: &Replica, query: &RangeQuery, findings: &mut Findings) {
+        let (node, read) = (replica.node, replica.store.contents().range(query));
+        let wanted = self.model.read(query, self.revisions(replica));
+        findings
+            .require(READS, read == wanted, || format!("node {node}, {query:?}: {read:?}, not {wanted:?}"));
+        findings.count(match wanted {
+            Ok(answer) if query.revision.is_some_and(|asked| asked < answer.revision) => "reads of the past",
+            Ok(_) => "reads of the present",
+            Err(Refusal::Compacted { .. }) => "reads of compacted revisions",
+            Err(_) => "reads of the future",
+        });
+    }
+}
+
+fn grant(model: &mut Model, lease: LeaseId, ttl_seconds: u64) -> Answer {
+    if model.leases.contains_key(&lease) {
+        return Err(Refusal::LeaseExists(lease));
+    }
+    let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
+    model.leases.insert(lease, ttl_seconds);
+    Ok(Done::Granted { revision: model.revision(), lease, ttl_seconds })
+}

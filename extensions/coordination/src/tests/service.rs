@@ -1,0 +1,304 @@
+//! [`Service`]: the store on each simulated node, with its timekeeping and its clients.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use consensus_api::{ApplyContext, NodeId, Payload, Snapshot, StateMachine, Time};
+use node::ReadLevel;
+use testkit::Random;
+use testkit::simulator::{Turn, Violation, Workload};
+
+use super::holders::Holders;
+use super::laws::{ENDS, Findings, Law, REAL_TIME};
+use super::order::{Order, Replica};
+use super::requests;
+use super::watchers::Watcher;
+use crate::coordination::HERE;
+use crate::{Answer, Command, Done, OperationAnswer, RangeQuery, Revision, Store, Ticker};
+
+const WATCHERS: usize = 5;
+
+/// A request of a client.
+#[derive(Debug)]
+struct Call {
+    node: NodeId,
+    asked: Time,
+    /// The newest revision that any client knew of then.
+    known: Revision,
+    kind: Kind,
+}
+
+#[derive(Debug)]
+enum Kind {
+    /// With its answer, once the node that was asked has applied it.
+    Command(Command, Option<Answer>),
+    Read(RangeQuery, ReadLevel),
+}
+
+/// What [`keep_time`](crate::keep_time) holds on a node.
+#[derive(Default, Debug)]
+struct Timekeeping {
+    ticker: Ticker,
+    /// By the node's clock.
+    sleeps_until: Time,
+    /// The request that it waits for.
+    tick: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Service {
+    chance: Random,
+    replicas: BTreeMap<NodeId, Replica>,
+    timekeeping: BTreeMap<NodeId, Timekeeping>,
+    calls: BTreeMap<u64, Call>,
+    /// The newest revision that an answer or a watch has shown to any client.
+    known: Revision,
+    /// A client has learnt that the store measures time.
+    is_measured: bool,
+    /// One in so many commands is a compaction. If they are rare, watches outlast a snapshot.
+    compact_one_in: u64,
+    /// Until then only holders ask, so that the log is idle at times.
+    quiet_until: Time,
+    order: Order,
+    holders: Holders,
+    watchers: Vec<Watcher>,
+    findings: Findings,
+}
+
+impl Service {
+    /// It checks all laws, or `only` one.
+    pub(super) fn new(seed: u64, only: Option<Law>) -> Self {
+        Self {
+            chance: Random::new(seed).stream("coordination", 0),
+            replicas: BTreeMap::new(),
+            timekeeping: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            known: Revision::FIRST,
+            is_measured: false,
+            compact_one_in: if seed % 4 == 2 { 150 } else { 15 },
+            quiet_until: Time::ZERO,
+            order: Order::default(),
+            holders: Holders::default(),
+            watchers: Vec::new(),
+            findings: Findings { only, ..Findings::default() },
+        }
+    }
+
+    fn ask(&mut self, turn: &mut Turn<'_>, node: NodeId, kind: Kind) -> u64 {
+        let request = match &kind {
+            Kind::Command(command, _) => {
+                let mut bytes = BytesMut::new();
+                command.encode(&mut bytes).unwrap();
+                turn.propose(node, bytes.into())
+            }
+            Kind::Read(_, level) => turn.read(node, *level),
+        };
+        self.calls.insert(request, Call { node, asked: turn.now, known: self.known, kind });
+        request
+    }
+
+    /// Clients ask any node, also one that is cut off or was removed.
+    fn call(&mut self, turn: &mut Turn<'_>) {
+        let chance = &mut self.chance;
+        let commands = self.holders.turn(turn.now, chance, &mut self.findings);
+        let mut kinds: Vec<_> = commands.into_iter().map(|command| Kind::Command(command, None)).collect();
+        if chance.one_in(150) {
+            self.quiet_until = turn.now + Duration::from_millis(chance.below(4_000));
+        }
+        for _ in 0..if turn.now < self.quiet_until { 0 } else { chance.below(3) } {
+            kinds.push(match chance.below(8) {
+                0 | 1 => Kind::Read(requests::query(chance, self.known), ReadLevel::Linearizable),
+                2 => Kind::Read(requests::query(chance, self.known), HERE),
+                _ if chance.one_in(self.compact_one_in) => {
+                    Kind::Command(Command::Compact(requests::revision(chance, self.known)), None)
+                }
+                _ => Kind::Command(requests::command(chance, self.known, &self.holders.leases()), None),
+            });
+        }
+        for kind in kinds {
+            if let Some(node) = self.chance.pick(&turn.nodes).map(|node| node.id) {
+                // As `Coordination::lease` does.
+                let is_first_grant =
+                    matches!(kind, Kind::Command(Command::Grant { .. }, _)) && !self.is_measured;
+                self.ask(
+                    turn,
+                    node,
+                    if is_first_grant { Kind::Command(Command::MEASURE, None) } else { kind },
+                );
+            }
+        }
+    }
+
+    fn keep_time(&mut self, turn: &mut Turn<'_>) {
+        for node in turn.nodes.clone() {
+            let keeping = self.timekeeping.entry(node.id).or_default();
+            if keeping.tick.is_some() || node.clock < keeping.sleeps_until {
+                continue;
+            }
+            let (clock_ms, leads) =
+                (self.replicas[&node.id].store.lease_clock_ms(), node.leader == Some(node.id));
+            match keeping.ticker.look(clock_ms, node.clock.since(Time::ZERO), leads) {
+                Some(elapsed) => {
+                    self.findings.count_if(!leads, "ticks of followers");
+                    let tick = self.ask(turn, node.id, Kind::Command(elapsed, None));
+                    self.timekeeping.get_mut(&node.id).unwrap().tick = Some(tick);
+                }
+                None => keeping.sleeps_until = node.clock + Ticker::EVERY,
+            }
+        }
+    }
+
+    /// A request has ended. If it is a tick, its node goes on to keep time.
+    fn end(&mut self, request: u64) {
+        if let Some(keeping) = self.timekeeping.get_mut(&self.calls[&request].node) {
+            keeping.tick.take_if(|tick| *tick == request);
+        }
+    }
+
+    fn watch(&mut self, turn: &Turn<'_>) {
+        let Self { chance, replicas, order, watchers, findings, known, .. } = self;
+        let Some(other) = chance.pick(&turn.nodes).map(|node| &replicas[&node.id]) else { return };
+        if watchers.len() < WATCHERS {
+            watchers.push(Watcher::new(other, order, chance, findings));
+        }
+        watchers.retain_mut(|watcher| {
+            let is_served = watcher.is_open() && turn.nodes.iter().any(|node| node.id == watcher.node);
+            if chance.one_in(if is_served { 100 } else { 20 }) {
+                watcher.resume(other, findings);
+            } else if !is_served {
+                return true;
+            }
+            if chance.one_in(60) {
+                watcher.sleep(turn.now, chance);
+            }
+            let goes_on = watcher.turn(turn.now, &replicas[&watcher.node], order, findings);
+            *known = watcher.known().max(*known);
+            goes_on && !chance.one_in(200)
+        });
+    }
+}
+
+impl Workload for Service {
+    fn turn(&mut self, turn: &mut Turn<'_>) -> Duration {
+        if !turn.is_closing {
+            self.call(turn);
+        }
+        // A node that was removed has its leases for ever, and its ticks would keep the run from ending.
+        if !turn.is_closing || !self.order.model.leases.is_empty() {
+            self.keep_time(turn);
+        }
+        self.watch(turn);
+        Duration::from_micros(self.chance.between(100, 100_000))
+    }
+
+    fn start(&mut self, node: NodeId) {
+        self.replicas.insert(node, Replica { node, store: Store::default(), applied: 0 });
+        self.timekeeping.remove(&node);
+        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::close);
+    }
+
+    fn apply(&mut self, now: Time, node: NodeId, at: ApplyContext, request: u64, command: Bytes) {
+        let Self { order, holders, findings, .. } = self;
+        let (replica, call) = (self.replicas.get_mut(&node).unwrap(), self.calls.get_mut(&request).unwrap());
+        let Kind::Command(asked, kept) = &mut call.kind else { panic!("{call:?} is in the log") };
+        let answer = replica.store.apply(at, Command::decode(command).unwrap());
+        replica.applied += 1;
+        if order.is_new(replica) {
+            for lease in order.extend(asked, &answer, &replica.store) {
+                holders.expired(lease, now, findings);
+            }
+            holders.applied(call.asked, (asked, &answer), findings);
+            findings.count(outcome(asked, &answer));
+        }
+        order.check_answer(replica, &answer, findings);
+        order.check_state(replica, findings);
+        if node == call.node {
+            *kept = Some(answer);
+        }
+    }
+
+    fn snapshot(&mut self, node: NodeId) -> Vec<u8> {
+        let replica = &self.replicas[&node];
+        let mut bytes = (replica.applied as u64).to_le_bytes().to_vec();
+        replica.store.snapshot().write_to(&mut bytes).unwrap();
+        bytes
+    }
+
+    fn restore(&mut self, node: NodeId, snapshot: &[u8]) {
+        let replica = self.replicas.get_mut(&node).unwrap();
+        let (applied, mut state) = snapshot.split_first_chunk().unwrap();
+        replica.applied = u64::from_le_bytes(*applied) as usize;
+        replica.store.restore(&mut state).unwrap();
+        self.findings.count_if(replica.store.leases().next().is_some(), "leases restored");
+        self.order.check_state(replica, &mut self.findings);
+        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::restored);
+    }
+
+    fn answer(&mut self, now: Time, request: u64) {
+        self.end(request);
+        let call = &self.calls[&request];
+        let (revision, least) = match &call.kind {
+            Kind::Read(query, level) => {
+                let replica = &self.replicas[&call.node];
+                self.order.check_read(replica, query, &mut self.findings);
+                let least = if *level == HERE { Revision::ZERO } else { call.known };
+                (replica.store.contents().revision(), least)
+            }
+            Kind::Command(command, answer) => {
+                let answer = answer.as_ref().expect("a node applies a command before it answers");
+                self.holders.answered((call.asked, now), (command, answer), &mut self.chance);
+                self.is_measured |= *command == Command::MEASURE;
+                let Ok(done) = answer else { return };
+                (revision_of(done), if has_changed(done) { call.known.next() } else { call.known })
+            }
+        };
+        self.findings.require(REAL_TIME, revision >= least, || format!("{call:?} stands at {revision}"));
+        self.known = self.known.max(revision);
+    }
+
+    fn fail(&mut self, _: Time, request: u64) {
+        self.end(request);
+    }
+
+    fn violation(&self) -> Option<Violation> {
+        self.findings.violation.clone()
+    }
+
+    fn outstanding(&self) -> Option<Violation> {
+        let lease = self.order.model.leases.keys().next().filter(|_| self.findings.checks(ENDS))?;
+        Some(Violation { property: ENDS, what: format!("lease {lease} lives on") })
+    }
+
+    fn counts(&self) -> BTreeMap<&'static str, u64> {
+        self.findings.counts.clone()
+    }
+}
+
+const fn revision_of(done: &Done) -> Revision {
+    match done {
+        Done::Transaction(answer) => answer.revision,
+        Done::Revision(revision) | Done::Granted { revision, .. } | Done::Renewed { revision, .. } => {
+            *revision
+        }
+    }
+}
+
+/// Whether a transaction says that it has changed keys.
+fn has_changed(done: &Done) -> bool {
+    let changes =
+        |answer: &_| matches!(answer, OperationAnswer::Put(_) | OperationAnswer::Delete { count: 1.., .. });
+    matches!(done, Done::Transaction(answer) if answer.answers.iter().any(changes))
+}
+
+/// The name under which a command counts.
+fn outcome(command: &Command, answer: &Answer) -> &'static str {
+    match (command, answer) {
+        (_, Err(_)) => "commands refused by the store",
+        (_, Ok(Done::Transaction(answer))) if !answer.succeeded => "conditions that failed",
+        (_, Ok(done)) if has_changed(done) => "transactions that changed keys",
+        (Command::Compact(_), _) => "compactions",
+        (Command::Elapsed { .. }, _) => "ticks",
+        _ => "other commands",
+    }
+}

@@ -1,0 +1,209 @@
+//! [`Watcher`]: a client that follows some keys, slowly at times and from member to member, and the laws of watches.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use consensus_api::{NodeId, Time};
+use testkit::Random;
+
+use super::laws::{
+    ATOMIC, BOOKMARKABLE, COMPACTED, FILTER, Findings, ORDERED, PREVIOUS, RELIABLE, RESUMABLE, UNIQUE, WOKEN,
+};
+use super::model::Model;
+use super::order::{Order, Replica};
+use super::requests;
+use crate::watch::hub::WAITING_MAX;
+use crate::{Changes, Event, KeyRange, Refusal, Revision, Watch};
+
+/// Whether a watcher's task is to run.
+#[derive(Debug)]
+struct Task(AtomicBool);
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Watcher {
+    range: KeyRange,
+    /// It has seen everything before this revision.
+    next: Revision,
+    /// The node that it watches on, or last did.
+    pub(super) node: NodeId,
+    open: Option<Open>,
+    sleeps_until: Time,
+}
+
+/// A watch on one node.
+#[derive(Debug)]
+struct Open {
+    watch: Watch,
+    first: Revision,
+    task: Arc<Task>,
+    /// The last poll found nothing to do, and no snapshot came since: changes wait in the queue.
+    is_synced: bool,
+    /// Its node has restored a snapshot, and it has shown nothing since.
+    is_restored: bool,
+}
+
+impl Watcher {
+    /// Watches some keys: from now on, from the past, or from the future.
+    pub(super) fn new(
+        replica: &Replica,
+        order: &Order,
+        chance: &mut Random,
+        findings: &mut Findings,
+    ) -> Self {
+        let (range, (_, newest)) = (requests::range(chance), order.revisions(replica));
+        let first = (!chance.one_in(4)).then(|| requests::revision(chance, newest.next()));
+        let next = first.unwrap_or(newest.next());
+        findings.count(match first {
+            Some(first) if first <= newest => "watches from the past",
+            Some(first) if first > newest.next() => "watches from the future",
+            _ => "watches from now on",
+        });
+        let mut watcher = Self { range, next, node: replica.node, open: None, sleeps_until: Time::ZERO };
+        watcher.open(replica, first);
+        watcher
+    }
+
+    fn open(&mut self, replica: &Replica, first: Option<Revision>) {
+        let watch = replica.store.watches().watch(self.range.clone(), first);
+        let task = Arc::new(Task(AtomicBool::new(true)));
+        self.node = replica.node;
+        self.open = Some(Open { watch, first: self.next, task, is_synced: false, is_restored: false });
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Its node has started anew.
+    pub(super) fn close(&mut self) {
+        self.open = None;
+    }
+
+    /// Goes on after the last change or progress that it has seen, as etcd's clients do.
+    pub(super) fn resume(&mut self, replica: &Replica, findings: &mut Findings) {
+        findings.count_if(replica.node != self.node, "watches resumed on another member");
+        let lags = replica.store.contents().revision().next() < self.next;
+        findings.count_if(lags, "watches resumed on a member that lags");
+        self.open(replica, Some(self.next));
+    }
+
+    /// Its node has restored a snapshot.
+    pub(super) fn restored(&mut self) {
+        if let Some(open) = &mut self.open {
+            (open.is_synced, open.is_restored) = (false, true);
+        }
+    }
+
+    /// Receives nothing for a while.
+    pub(super) fn sleep(&mut self, now: Time, chance: &mut Random) {
+        self.sleeps_until = now + Duration::from_millis(chance.below(3_000));
+    }
+
+    /// Asks for the progress, and polls the watch if its task was woken. Returns whether the watch goes on.
+    pub(super) fn turn(
+        &mut self,
+        now: Time,
+        replica: &Replica,
+        order: &Order,
+        findings: &mut Findings,
+    ) -> bool {
+        let (node, (compacted, newest)) = (self.node, order.revisions(replica));
+        self.check_progress(newest, &order.model, findings);
+        let Some(open) = self.open.as_mut().filter(|_| now >= self.sleeps_until) else { return true };
+        let due = order.model.changes(&self.range, self.next, newest);
+        if !open.task.0.swap(false, Ordering::Relaxed) {
+            findings.require(WOKEN, due.is_empty(), || format!("node {node} has {due:?}"));
+            return true;
+        }
+        let overflows = std::mem::take(&mut open.is_synced) && revisions(&due).len() > WAITING_MAX;
+        findings.count_if(overflows, "watches too slow for their queue");
+        let waker = Waker::from(open.task.clone());
+        match open.watch.poll_next(&mut Context::from_waker(&waker)) {
+            Poll::Pending if open.task.0.load(Ordering::Relaxed) => {}
+            Poll::Pending => {
+                open.is_synced = true;
+                findings.require(RELIABLE, due.is_empty(), || format!("node {node} withholds {due:?}"));
+                let (progress, wanted) =
+                    (open.watch.progress(), (newest.next() >= open.first).then_some(newest));
+                findings
+                    .require(BOOKMARKABLE, progress == wanted, || format!("{progress:?}, not {wanted:?}"));
+            }
+            Poll::Ready(Ok(changes)) => {
+                waker.wake();
+                findings.count_if(std::mem::take(&mut open.is_restored), "watches fed from a snapshot");
+                let first = open.first;
+                self.check_changes(first, &changes, &order.model, findings);
+                self.next = changes.revision.next();
+            }
+            Poll::Ready(Err(refusal)) => {
+                let is_true = matches!(refusal, Refusal::Compacted { asked, compacted: told }
+                    if told == compacted && (self.next..compacted).contains(&asked));
+                let next = self.next;
+                findings
+                    .require(COMPACTED, is_true, || format!("at {next}, with {compacted} left: {refusal}"));
+                findings.count("watches refused as compacted");
+                return false;
+            }
+        }
+        true
+    }
+
+    fn check_progress(&mut self, newest: Revision, model: &Model, findings: &mut Findings) {
+        let Some(open) = &self.open else { return };
+        let Some(progress) = open.watch.progress() else { return findings.count("progress withheld") };
+        let unseen = model.changes(&self.range, self.next, progress);
+        let is_true = unseen.is_empty() && (open.first.prev()..=newest).contains(&progress);
+        findings.require(BOOKMARKABLE, is_true, || format!("{progress} at {newest}, before {unseen:?}"));
+        if is_true && progress >= self.next {
+            findings.count("progress beyond the last change");
+            self.next = progress.next();
+        }
+    }
+
+    /// Each law looks at one aspect, so that its name tells what went wrong. Together they say that the changes are the model's.
+    fn check_changes(&self, first: Revision, changes: &Changes, model: &Model, findings: &mut Findings) {
+        let (shown, wanted) = (&changes.events, model.changes(&self.range, self.next, changes.revision));
+        let mut require = |law, holds| {
+            let Self { node, range, next, .. } = self;
+            findings.require(law, holds, || {
+                format!("node {node}, {range:?} at {next}: {changes:?}, not {wanted:?}")
+            });
+        };
+        let (at, last) = (|event: &Event| event.now.mod_revision, shown.last());
+        let places =
+            |events: &[Event]| events.iter().map(|it| (at(it), it.now.key.clone())).collect::<Vec<_>>();
+        require(FILTER, shown.iter().all(|event| self.range.contains(&event.now.key)));
+        require(ORDERED, shown.is_sorted_by_key(at) && last.map(at) == Some(changes.revision));
+        require(RESUMABLE, shown.iter().all(|event| at(event) >= first));
+        require(UNIQUE, shown.iter().all(|event| !(first..self.next).contains(&at(event))));
+        require(RELIABLE, revisions(&wanted).is_subset(&revisions(shown)));
+        let whole =
+            revisions(shown).into_iter().flat_map(|revision| model.changes(&self.range, revision, revision));
+        let whole: Vec<_> = whole.collect();
+        require(ATOMIC, places(shown) == places(&whole));
+        require(PREVIOUS, places(shown) != places(&whole) || *shown == whole);
+        findings.count_if(revisions(shown).len() > 1, "several revisions shown at once");
+        findings.count_if(revisions(shown).len() < shown.len(), "revisions of several changes shown");
+        let ends_lease =
+            |event: &Event| event.is_delete && event.before.as_ref().is_some_and(|it| it.lease.is_some());
+        findings.count_if(shown.iter().any(ends_lease), "deletes of leased keys shown");
+    }
+
+    /// The newest revision that it knows to be committed. One that it has only asked for may not be.
+    pub(super) fn known(&self) -> Revision {
+        self.open.as_ref().filter(|open| self.next > open.first).map_or(Revision::ZERO, |_| self.next.prev())
+    }
+}
+
+fn revisions(events: &[Event]) -> BTreeSet<Revision> {
+    events.iter().map(|event| event.now.mod_revision).collect()
+}
