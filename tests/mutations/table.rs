@@ -30,6 +30,9 @@ The simulator misses most bugs of leases, though it asks at every step whether a
 lease. They need several rare events within a tenth of a second, such as a voter that restarts, and a candidate that cannot hear the leader and asks this voter
 before the leader reaches it again. Tests of the protocol stage them.
 
+The [store for coordination](testing.md#the-store-for-coordination) has bugs of its own, which only its unit tests can switch on.
+[Their table](../../extensions/coordination/src/tests/bugs.rs) names the law that catches each.
+
 A program writes this page. Run it after a change of the catalogue (`tests/mutations/catalogue.rs`):
 
 ```sh
