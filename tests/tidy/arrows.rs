@@ -20,7 +20,11 @@ const ARROWS: [(&str, &[&str], &[&str]); 14] = [
         &["quorate-consensus-api", "quorate-credentials", "quorate-node"],
         &["quorate-testkit"],
     ),
-    ("quorate-coordination", &["quorate-consensus-api", "quorate-node"], &["quorate", "quorate-paxos"]),
+    (
+        "quorate-coordination",
+        &["quorate-consensus-api", "quorate-node"],
+        &["quorate", "quorate-paxos", "quorate-storage-file", "quorate-testkit"],
+    ),
     ("quorate-discovery", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &["quorate"]),
     ("quorate-status-page", &["quorate-consensus-api", "quorate-node"], &[]),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
