@@ -23,7 +23,8 @@ impl Blocks {
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
             _ => return Ok(None),
         }
-        let file = File::options().read(true).write(true).open(path)?;
+        // A snapshot may be read-only, such as in a copy. Then the claim only protects it.
+        let file = File::options().read(true).write(true).open(path).or_else(|_| File::open(path))?;
         file.try_lock_shared()?;
         Ok(Some(Self(file)))
     }
