@@ -9,7 +9,13 @@ const SECRET: [&str; 4] =
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let interface = protox::compile(FILES, ["proto"])?;
+    let mut interface = protox::compile(FILES, ["proto"])?;
+    // A generated method encodes each answer as a whole. `src/kv/list.rs` and `src/watch` answer these in pieces.
+    for file in &mut interface.file {
+        file.source_code_info = None; // it finds comments by the places of what is removed
+        file.service.retain(|service| service.name() != "Watch");
+        file.service.iter_mut().for_each(|service| service.method.retain(|method| method.name() != "Range"));
+    }
     let secret = SECRET.map(|message| format!(".etcdserverpb.{message}"));
     tonic_prost_build::configure()
         .build_client(false)

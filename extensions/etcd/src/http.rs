@@ -89,6 +89,7 @@ async fn metrics(member: &Member) -> Response<String> {
         all,
         "# TYPE etcd_server_version gauge\netcd_server_version{{server_version=\"{VERSION}\"}} 1"
     );
+    member.tally().show(&mut all);
     text(StatusCode::OK, &all)
 }
 

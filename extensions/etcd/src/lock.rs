@@ -24,7 +24,7 @@ impl Lock for Member {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let LockRequest { name, lease } = request.into_inner();
         let holder = self.contend(&name, lease, Bytes::new()).await.map_err(without_code)?;
-        Ok(Response::new(LockResponse { header: self.header(holder.revision), key: holder.key }))
+        Ok(fenced(LockResponse { header: self.header(holder.revision), key: holder.key }, holder.created))
     }
 
     /// A lock that is no longer held is no error.
@@ -33,6 +33,13 @@ impl Lock for Member {
         let deleted = self.change(delete).await.map_err(without_code)?;
         Ok(Response::new(UnlockResponse { header: self.header(deleted.revision) }))
     }
+}
+
+/// An answer with the holder's fencing token. It is in the metadata, where clients with etcd's messages can read it.
+fn fenced<A>(answer: A, created: Revision) -> Response<A> {
+    let mut answer = Response::new(answer);
+    answer.metadata_mut().insert("fencing-token", created.0.into());
+    answer
 }
 
 /// In etcd, these services are clients of the others, and pass on only the words. `Unavailable` stays, so that clients try again.
@@ -62,7 +69,7 @@ impl Election for Member {
         let holder = self.contend(&name, lease, value).await.map_err(without_code)?;
         let (rev, lease) = (signed(holder.created.0), holder.lease.0);
         let leader = Some(LeaderKey { name, key: holder.key, rev, lease });
-        Ok(Response::new(CampaignResponse { header: self.header(holder.joined), leader }))
+        Ok(fenced(CampaignResponse { header: self.header(holder.joined), leader }, holder.created))
     }
 
     async fn proclaim(

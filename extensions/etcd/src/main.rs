@@ -14,6 +14,11 @@ use std::thread;
 use flags::{Asked, Settings};
 use tokio::runtime::Runtime;
 
+/// The files that a member keeps for its log, its snapshots and the other members.
+const OWN_FILES: usize = 150;
+/// A port accepts so many clients, however low the system's limit is.
+const CONNECTIONS_MIN: usize = 16;
+
 fn main() -> ExitCode {
     match asked() {
         Ok(()) => ExitCode::SUCCESS,
@@ -29,7 +34,7 @@ fn asked() -> Result<(), String> {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's are text
     });
     let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let (flags, members) = match Asked::read(arguments, environment)? {
+    let (flags, mut members) = match Asked::read(arguments, environment)? {
         // A reader that has gone, such as `head`, is no problem.
         Asked::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
         Asked::Member(flags) => (flags.clone(), vec![Settings::of(&flags)?]),
@@ -41,7 +46,18 @@ fn asked() -> Result<(), String> {
     };
     tracing_subscriber::fmt().with_writer(io::stderr).with_max_level(flags.log_level()?).init();
     flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    share_files(&mut members);
     run_all(members)
+}
+
+/// Lets clients take only those files that the members don't need themselves. The system's limit is raised as far as it lets, as etcd does.
+fn share_files(members: &mut [Settings]) {
+    let files = rlimit::increase_nofile_limit(u64::MAX).ok().and_then(|files| usize::try_from(files).ok());
+    let of_member = files.unwrap_or(usize::MAX) / members.len().max(1);
+    for member in members {
+        let of_port = of_member.saturating_sub(OWN_FILES) / member.ports.len().max(1);
+        member.server.connections_max = of_port.max(CONNECTIONS_MIN).min(member.server.connections_max);
+    }
 }
 
 fn runtime() -> Result<Runtime, String> {

@@ -5,35 +5,52 @@ use std::pin::Pin;
 use coordination::Revision;
 use futures::Stream;
 use quorate::{Error, NodeId, ReadLevel};
-use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::member::{LOCAL, Member, VERSION, signed};
 use crate::snapshot::pieces;
 use crate::standing::has_leader;
-use crate::status::{of_error, of_refusal};
+use crate::state::{Alarm, Command};
+use crate::status::{of_error, of_refusal, too_many_requests};
 use crate::wire::alarm_request::AlarmAction;
 use crate::wire::maintenance_server::Maintenance;
 use crate::wire::{
-    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, HashKvRequest, HashKvResponse,
-    HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse,
-    StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse,
+    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
+
+/// Both kinds for each member, if there are as many as can be.
+const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
 impl Maintenance for Member {
-    /// There are none: no quota ends writes, and a member whose data differs stops.
+    /// Only people raise alarms, and these stop nothing: no quota ends writes, and a member whose data differs stops by itself.
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
-        let action = request.into_inner().action;
-        if action == i32::from(AlarmAction::Get) {
+        let request = request.into_inner();
+        let (action, kind) = (request.action(), request.alarm());
+        if action == AlarmAction::Get {
             self.require_known()?;
         } else {
             self.require_root(LOCAL).await?;
         }
-        if action == i32::from(AlarmAction::Activate) {
-            return Err(Status::unimplemented("alarms can't be raised by hand"));
+        let asked = Alarm { member: request.member_id, kind: kind.into() };
+        let mut alarms = self.read(ReadLevel::Linearizable, |state| state.alarms.clone()).await?;
+        match action {
+            AlarmAction::Get => alarms.retain(|alarm| kind == AlarmType::None || alarm.kind == asked.kind),
+            AlarmAction::Activate if alarms.len() >= ALARMS_MAX => return Err(too_many_requests()),
+            AlarmAction::Activate if kind != AlarmType::None => {
+                self.execute(Command::Raise(asked)).await?;
+                alarms = [asked].into();
+            }
+            AlarmAction::Deactivate if alarms.contains(&asked) => {
+                self.execute(Command::Disarm(asked)).await?;
+                alarms = [asked].into();
+            }
+            _ => alarms.clear(),
         }
-        Ok(Response::new(AlarmResponse { header: self.header_now(), alarms: Vec::new() }))
+        let alarms = alarms.iter().map(|alarm| AlarmMember { member_id: alarm.member, alarm: alarm.kind });
+        Ok(Response::new(AlarmResponse { header: self.header_now(), alarms: alarms.collect() }))
     }
 
     /// It answers without a leader, too.
@@ -125,12 +142,10 @@ impl Member {
     async fn hash_at(&self, revision: Option<Revision>) -> Result<(u32, coordination::Contents), Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let contents = self.contents(LOCAL).await?;
-        let hashed = spawn_blocking(move || {
+        let hashed = self.searches().run(move || {
             let digest = contents.digest_at(revision.unwrap_or(contents.revision()));
             digest.map(|digest| (crc32c::crc32c(&digest.to_le_bytes()), contents))
         });
-        let hashed =
-            hashed.await.map_err(|error| Status::internal(format!("hashing ended early: {error}")))?;
-        hashed.map_err(|refusal| of_refusal(&refusal))
+        hashed.await?.map_err(|refusal| of_refusal(&refusal))
     }
 }

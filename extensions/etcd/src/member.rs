@@ -1,13 +1,14 @@
 //! [`Member`]: a running node as the services see it.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::{Contents, Done, KeyRange, Revision, Watches};
-use quorate::{Index, Node, NodeId, ReadLevel, Status as NodeStatus};
-use tokio::sync::watch;
+use quorate::{Error, Index, Node, NodeId, ReadLevel, Status as NodeStatus};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
 use crate::accounts::{Accounts, Caller};
@@ -17,11 +18,18 @@ use crate::server::ServerConfig;
 use crate::standing::{self, Standing};
 use crate::state::{Command, Feeds, State};
 use crate::status;
+use crate::tally::Tally;
+use crate::threads::Threads;
 use crate::wire::ResponseHeader;
 
 /// The version of etcd whose behaviour this is, in the form in which clients compare versions. Kubernetes asks servers from 3.5.13 on for
 /// the progress of watches.
 pub const VERSION: &str = concat!("3.6.5-quorate.", env!("CARGO_PKG_VERSION"));
+
+/// The keys of all long lists that clients have not taken yet. Each takes 8 bytes.
+const LISTED_KEYS_MAX: usize = 32_000_000;
+/// The memory of all watchers, in bytes.
+const WATCHER_BYTES_MAX: usize = 1 << 30;
 
 /// A running node as the services see it, on behalf of one caller. All services are implemented on it.
 #[derive(Clone)]
@@ -34,11 +42,17 @@ struct Shared {
     node: Node<State>,
     feeds: Feeds,
     passwords: Passwords,
+    tally: Tally,
+    searches: Threads,
+    listed_keys: Arc<Semaphore>,
+    watcher_bytes: Arc<Semaphore>,
     token_lifetime: Duration,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
     standing: watch::Receiver<Standing>,
     contenders: Contenders,
+    /// This member knows that leases count measured time.
+    measures_time: AtomicBool,
 }
 
 impl Member {
@@ -50,11 +64,16 @@ impl Member {
             node,
             feeds,
             passwords: Passwords::new(config.bcrypt_cost),
+            tally: Tally::default(),
+            searches: Threads::default(),
+            listed_keys: Arc::new(Semaphore::new(LISTED_KEYS_MAX)),
+            watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
             token_lifetime: config.token_lifetime,
             cluster_id,
             status,
             standing,
             contenders: Contenders::default(),
+            measures_time: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), caller: Caller::Server }
     }
@@ -87,6 +106,25 @@ impl Member {
 
     pub(crate) fn passwords(&self) -> &Passwords {
         &self.shared.passwords
+    }
+
+    pub(crate) fn tally(&self) -> &Tally {
+        &self.shared.tally
+    }
+
+    /// Where many keys are looked at.
+    pub(crate) fn searches(&self) -> &Threads {
+        &self.shared.searches
+    }
+
+    /// Room for a list of so many keys, unless others have taken it.
+    pub(crate) fn room_to_list(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
+        self.shared.listed_keys.clone().try_acquire_many_owned(keys.try_into().ok()?).ok()
+    }
+
+    /// Room for a watcher of so many bytes, unless others have taken it.
+    pub(crate) fn room_to_watch(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.shared.watcher_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
 
     pub(crate) fn token_lifetime(&self) -> Duration {
@@ -137,6 +175,15 @@ impl Member {
     pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
             self.accounts().check_known(&self.caller).map_err(status::of_account)?;
+        }
+        let measures_time = &self.shared.measures_time;
+        if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
+            // Otherwise the first lease would begin by wall clocks. Members of an earlier version know no others.
+            match self.node().propose(coordination::Command::MEASURE.into()).await {
+                Ok(_) => measures_time.store(true, Ordering::Relaxed),
+                Err(Error::Refused { .. }) => {}
+                Err(error) => return Err(status::of_error(&error)),
+            }
         }
         self.execute(self.command(command)).await
     }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::accounts::Caller;
-use crate::kv::{is_small, search, unexpected};
+use crate::kv::unexpected;
 use crate::member::{LOCAL, Member, signed};
 use crate::standing;
 use crate::status::stopped;
@@ -175,8 +175,7 @@ impl Member {
             if contents.get(key).is_none_or(|own| own.create_revision != created) {
                 return Err(Status::unknown("mutex: session is expired"));
             }
-            let is_quick = is_small(&contents);
-            let found = search(contents, ahead.clone(), is_quick).await?;
+            let found = self.search(contents, ahead.clone()).await?;
             let Some(next) = found.pairs.into_iter().next() else { return Ok(found.revision) };
             self.wait_for_change(prefix(name), found.revision, |event| {
                 event.is_delete && (event.now.key == next.key || event.now.key == key)
@@ -229,9 +228,8 @@ impl Member {
         let oldest =
             RangeQuery::new(prefix(name)).order(OrderBy::CreateRevision, Direction::Ascending).limit(1);
         let contents = self.readable(&prefix(name), level).await?;
-        let is_quick = is_small(&contents);
-        let found = search(contents, oldest, is_quick).await?;
-        Ok((found.pairs.into_iter().next(), found.revision))
+        let found = self.search(contents, oldest).await?;
+        Ok((found.pairs.first().map(|pair| (**pair).clone()), found.revision))
     }
 
     /// Waits for the next change in the queue of this name.

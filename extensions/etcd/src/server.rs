@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordination::Command;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -19,18 +18,23 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
+use tonic::{Code, Status};
 
 use crate::accounts::Caller;
 use crate::compaction::{Retention, compact};
 use crate::http;
-use crate::member::{LOCAL, Member};
+use crate::kv::list;
+use crate::member::Member;
+use crate::outbox::Outbox;
 use crate::standing::{has_leader, stopped};
 use crate::state::{Announcement, Feeds, State};
 use crate::status::{NEEDS_LEADER, REQUEST_BYTES_MAX, no_leader};
+use crate::tally::code_of;
+use crate::timekeeping::{keep_time_of_leases, keep_time_of_tokens};
 use crate::tls::Tls;
+use crate::watch;
 use crate::wire::auth_server::AuthServer;
 use crate::wire::cluster_server::ClusterServer;
 use crate::wire::health::health_server::HealthServer;
@@ -39,10 +43,9 @@ use crate::wire::lease_server::LeaseServer;
 use crate::wire::maintenance_server::MaintenanceServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
-use crate::wire::watch_server::WatchServer;
 
 /// The largest message that is read: what fits into a request, and some room around it.
-const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
+pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 /// The pause after a client could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A client that is silent for so long is asked whether it is there, and has so long to answer.
@@ -51,10 +54,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const GREETING_MAX: Duration = Duration::from_secs(10);
 /// How long clients have, once the node has stopped, to receive what they were answered.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// How often the leader looks after leases and new members.
+/// How often the leader looks after new members.
 const TICK: Duration = Duration::from_millis(500);
-/// After how many ticks it lets time pass for tokens alone, which end later by so much.
-const TICKS_OF_TOKENS: u32 = 60;
 /// Where a client shows its token.
 const TOKEN: &str = "token";
 
@@ -62,6 +63,7 @@ const TOKEN: &str = "token";
 #[derive(Clone)]
 pub struct Server {
     member: Member,
+    connections_max: usize,
 }
 
 /// Options of a [`Server`].
@@ -73,6 +75,8 @@ pub struct ServerConfig {
     pub token_lifetime: Duration,
     /// How hard passwords are to guess from their hashes: each step takes twice as long. 4 to 31.
     pub bcrypt_cost: u32,
+    /// Connections of one port; further clients wait until one ends. Each takes a file, and the log needs some, too.
+    pub connections_max: usize,
 }
 
 impl Default for ServerConfig {
@@ -81,6 +85,7 @@ impl Default for ServerConfig {
             election_timeout: NodeConfig::default().election_timeout_min,
             token_lifetime: Duration::from_secs(24 * 3600),
             bcrypt_cost: 10,
+            connections_max: 65_536,
         }
     }
 }
@@ -109,9 +114,10 @@ impl Server {
     /// Outside of a tokio runtime.
     pub fn with_config(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
         let member = Member::new(node, watches, config);
-        tokio::spawn(tick(member.clone()));
+        tokio::spawn(keep_time_of_leases(member.clone()));
+        tokio::spawn(keep_time_of_tokens(member.clone()));
         tokio::spawn(welcome(member.clone()));
-        Self { member }
+        Self { member, connections_max: config.connections_max }
     }
 
     /// Tells the other members, and clients that ask for them, who this one is. Returns once the cluster works.
@@ -139,7 +145,7 @@ impl Server {
         loop {
             tokio::select! {
                 () = &mut stopped => break,
-                accepted = listener.accept() => match accepted {
+                accepted = listener.accept(), if clients.len() < self.connections_max => match accepted {
                     Ok((stream, _)) => { clients.spawn(greet(stream, self.member.clone(), offer, tls.clone())); }
                     Err(error) => {
                         tracing::warn!("a client could not be accepted: {error}");
@@ -150,24 +156,6 @@ impl Server {
             }
         }
         while clients.join_next().await.is_some() {}
-    }
-}
-
-/// Lets leases end while nothing else happens. The leader does it for all.
-async fn tick(member: Member) {
-    let has_leases = |state: &State| state.store.leases().next().is_some();
-    let mut ticks = 0_u32;
-    while member.status().borrow().stopped.is_none() {
-        sleep(TICK).await;
-        ticks += 1;
-        let is_due_for_tokens = ticks.is_multiple_of(TICKS_OF_TOKENS) && member.accounts().is_enabled();
-        // Without leaders, all members do it.
-        let node = member.node();
-        let is_mine = node.known_leader().is_none_or(|leader| leader == node.id());
-        if is_mine && (is_due_for_tokens || member.read(LOCAL, has_leases).await.unwrap_or_default()) {
-            // If it fails there is no leader, and then no time shall pass.
-            let _ = member.propose(Command::Tick).await;
-        }
     }
 }
 
@@ -206,12 +194,13 @@ where
     http2.max_concurrent_streams(None);
     let stopped = stopped(member.standing());
     let answers = service_fn(move |request| answer(member.clone(), offer, user.clone(), request));
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answers));
+    let outbox = Outbox::new(stream);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), answers));
     let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+        ended = outbox.drive(connection.as_mut()) => ended,
         () = stopped => {
             connection.as_mut().graceful_shutdown();
-            timeout(FAREWELL, connection).await.unwrap_or(Ok(()))
+            timeout(FAREWELL, outbox.drive(connection)).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {
@@ -241,17 +230,23 @@ async fn answer(
         None if user.is_none() => Caller::Nobody,
         _ => member.identify(token.map(HeaderValue::as_bytes), user.as_deref()).await,
     };
-    let member = member.on_behalf_of(caller);
-    let path = request.uri().path().to_owned();
-    let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    let asked = member.on_behalf_of(caller);
+    let uri = request.uri().clone();
+    let (service, method) = uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
     macro_rules! hand_to {
         ($server:ident) => {
-            $server::new(member).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request).await?
+            $server::new(asked).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request).await?
         };
     }
     let answer = match service {
+        _ if uri.path() == "/etcdserverpb.KV/Range" => {
+            list::answer(&asked, request).await.unwrap_or_else(Status::into_http)
+        }
         "etcdserverpb.KV" => hand_to!(KvServer),
-        "etcdserverpb.Watch" => hand_to!(WatchServer),
+        "etcdserverpb.Watch" if uri.path() == "/etcdserverpb.Watch/Watch" => {
+            watch::answer(asked, request, needs_leader)
+        }
+        "etcdserverpb.Watch" => Status::unimplemented("").into_http(),
         "etcdserverpb.Lease" => hand_to!(LeaseServer),
         "etcdserverpb.Cluster" => hand_to!(ClusterServer),
         "etcdserverpb.Maintenance" => hand_to!(MaintenanceServer),
@@ -261,10 +256,10 @@ async fn answer(
         "grpc.health.v1.Health" => hand_to!(HealthServer),
         _ => return Ok(Status::unimplemented(format!("unknown service {service}")).into_http()),
     };
+    let code = code_of(answer.headers());
+    member.tally().count(uri.path(), code);
     // The generated services don't name a method that they lack.
-    let headers = answer.headers();
-    let lacks_method = headers.get("grpc-status").is_some_and(|code| code == "12");
-    if lacks_method && !headers.contains_key("grpc-message") {
+    if code == Code::Unimplemented && !answer.headers().contains_key("grpc-message") {
         let sentence = format!("unknown method {method} for service {service}");
         return Ok(Status::unimplemented(sentence).into_http());
     }

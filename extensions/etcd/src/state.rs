@@ -1,6 +1,6 @@
 //! [`State`]: what the members replicate: the store, who may use it, and what each member tells of itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,10 +18,14 @@ const MAGIC: &[u8; 8] = b"QRETCD01";
 /// How one with accounts begins. They come next, behind their length, and then the same. As long as there are none, members of the version
 /// before can read each snapshot.
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
+/// How one with alarms begins. They come next, behind their length, and then one of the other two forms.
+const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
 /// What the members tell takes less than this.
 const MEMBERS_BYTES_MAX: u32 = 16 << 20;
 /// The version of the state machine that knows accounts.
 const ACCOUNTS: u32 = 1;
+/// The one that knows alarms, too, and counts leases by monotonic clocks.
+const ALARMS: u32 = 2;
 
 /// The replicated state: a store with etcd's semantics, who may use it, and what each member tells of itself. A [`StateMachine`] of
 /// quorate.
@@ -30,6 +34,7 @@ pub struct State {
     pub(crate) store: Store,
     pub(crate) members: Members,
     pub(crate) accounts: Arc<Accounts>,
+    pub(crate) alarms: Alarms,
     /// Not replicated.
     published: Arc<Published>,
 }
@@ -65,6 +70,16 @@ impl Feeds {
 }
 
 type Members = BTreeMap<NodeId, Announcement>;
+type Alarms = BTreeSet<Alarm>;
+
+/// An alarm that somebody has raised. It is listed until it is disarmed, and has no other effect.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Alarm {
+    /// The id of the member that it concerns; 0 for all.
+    pub member: u64,
+    /// The number of its [`AlarmType`](crate::wire::AlarmType).
+    pub kind: i32,
+}
 
 /// What a member tells of itself, for `member list`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -91,6 +106,10 @@ pub enum Command {
     As(Caller, coordination::Command),
     /// This caller changes the accounts.
     Account(Caller, AccountChange),
+    /// Raises an alarm.
+    Raise(Alarm),
+    /// Ends one.
+    Disarm(Alarm),
 }
 
 /// The answer to a [`Command`].
@@ -148,6 +167,14 @@ impl StateMachine for State {
                 self.change_accounts(&caller, change).map_err(Refusal::Account)?;
                 Ok(Done::Revision(self.store.contents().revision()))
             }
+            Command::Raise(alarm) => {
+                self.alarms.insert(alarm);
+                Ok(Done::Revision(self.store.contents().revision()))
+            }
+            Command::Disarm(alarm) => {
+                self.alarms.remove(&alarm);
+                Ok(Done::Revision(self.store.contents().revision()))
+            }
             Command::Announce(member, announcement) => {
                 match announcement {
                     Some(announcement) => self.members.insert(member, announcement),
@@ -160,23 +187,33 @@ impl StateMachine for State {
 
     fn snapshot(&self) -> StateSnapshot {
         let (members, accounts) = (self.members.clone(), self.accounts.clone());
-        StateSnapshot { store: self.store.snapshot(), members, accounts }
+        StateSnapshot { store: self.store.snapshot(), members, accounts, alarms: self.alarms.clone() }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        let (accounts, members) = read_beginning(from)?;
+        let (alarms, accounts, members) = read_beginning(from)?;
         self.store.restore(from)?;
-        (self.accounts, self.members) = (accounts.into(), members);
+        (self.alarms, self.accounts, self.members) = (alarms, accounts.into(), members);
         self.published.accounts.send_replace(self.accounts.clone());
         Ok(())
     }
 
+    fn may_block(&self) -> bool {
+        false
+    }
+
     fn machine_version(&self) -> u32 {
-        ACCOUNTS
+        ALARMS
     }
 
     fn version_needed(command: &Command) -> u32 {
-        if matches!(command, Command::As(..) | Command::Account(..)) { ACCOUNTS } else { 0 }
+        match command {
+            Command::As(..) | Command::Account(..) => ACCOUNTS,
+            Command::Raise(_)
+            | Command::Disarm(_)
+            | Command::Store(coordination::Command::Elapsed { .. }) => ALARMS,
+            Command::Store(_) | Command::Announce(..) => 0,
+        }
     }
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
@@ -188,7 +225,8 @@ impl StateMachine for State {
         let digest = |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
         // Members that know no accounts have the same digest as long as there are none.
         let accounts = if self.accounts.is_untouched() { 0 } else { digest(encoded(&*self.accounts)) };
-        let parts = digest(encoded(&self.members)).wrapping_add(accounts << 32);
+        let alarms = if self.alarms.is_empty() { 0 } else { digest(encoded(&self.alarms)) };
+        let parts = digest(encoded(&self.members)).wrapping_add(accounts << 32).wrapping_add(alarms << 16);
         Some(self.store.digest()?.wrapping_add(parts))
     }
 }
@@ -199,10 +237,15 @@ pub struct StateSnapshot {
     store: StoreSnapshot,
     members: Members,
     accounts: Arc<Accounts>,
+    alarms: Alarms,
 }
 
 impl Snapshot for StateSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
+        if !self.alarms.is_empty() {
+            out.write_all(MAGIC_WITH_ALARMS)?;
+            write_part(&self.alarms, out)?;
+        }
         if self.accounts.is_untouched() {
             out.write_all(MAGIC)?;
         } else {
@@ -227,16 +270,21 @@ fn write_part(part: &impl Payload, out: &mut dyn Write) -> io::Result<()> {
 }
 
 /// What comes before the store.
-fn read_beginning(from: &mut dyn Read) -> Result<(Accounts, Members), Failure> {
+fn read_beginning(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failure> {
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic)?;
+    let mut alarms = Alarms::new();
+    if &magic == MAGIC_WITH_ALARMS {
+        alarms = read_part(from, u32::MAX)?;
+        from.read_exact(&mut magic)?;
+    }
     let mut accounts = match &magic {
         MAGIC => Accounts::default(),
         MAGIC_WITH_ACCOUNTS => read_part(from, u32::MAX)?,
         _ => return Err(Failure("the snapshot is not one of quorate-etcd".to_owned())),
     };
     accounts.derive();
-    Ok((accounts, read_part(from, MEMBERS_BYTES_MAX)?))
+    Ok((alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))
 }
 
 fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failure> {

@@ -82,7 +82,7 @@ pub(crate) fn of_error(error: &Error) -> Status {
     match error {
         Error::NoLeader { .. } => no_leader(),
         Error::OutcomeUnknown { .. } => Status::unavailable("etcdserver: request timed out"),
-        Error::Busy { .. } => Status::resource_exhausted("etcdserver: too many requests"),
+        Error::Busy { .. } => too_many_requests(),
         Error::TooLarge { .. } => Status::invalid_argument(TOO_LARGE),
         Error::StorageFull => Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),
         Error::Stopped { .. } => stopped(),
@@ -95,6 +95,10 @@ pub(crate) const NEEDS_LEADER: &str = "hasleader";
 
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
+}
+
+pub(crate) fn too_many_requests() -> Status {
+    Status::resource_exhausted("etcdserver: too many requests")
 }
 
 pub(crate) fn stopped() -> Status {

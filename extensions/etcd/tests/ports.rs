@@ -3,24 +3,31 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
 
 use credentials::tls::{Certificate, authorities, caller};
 use quorate::{LocalNetwork, MemoryLog, Node, Raft};
-use quorate_etcd::{AccountChange, Caller, Command, Hidden, Offer, Server, State, Tls};
+use quorate_etcd::{AccountChange, Caller, Command, Hidden, Offer, Server, ServerConfig, State, Tls};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 /// A server with a single member, which accepts clients there.
 async fn serve(offer: Offer, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
+    serve_with(&ServerConfig::default(), offer, tls).await
+}
+
+async fn serve_with(config: &ServerConfig, offer: Offer, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
     let state = State::default();
     let watches = state.watches();
     let node = Node::builder("ports", 1, [1], state).engine::<Raft>();
     let node: Node<State> =
         node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
     node.wait_for_leader().await.unwrap();
-    let server = Server::new(node.clone(), watches);
+    let server = Server::with_config(node.clone(), watches, config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { server.accept_for(listener, offer, tls).await });
@@ -57,6 +64,31 @@ async fn probes_and_dashboards_find_what_etcd_shows() {
     }
     let refused = ask(TcpStream::connect(address).await.unwrap(), "POST /health").await.unwrap();
     assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_client_beyond_the_limit_waits_until_another_one_leaves() {
+    let config = ServerConfig { connections_max: 1, ..ServerConfig::default() };
+    let (_node, address) = serve_with(&config, Offer::Everything, None).await;
+    let first = TcpStream::connect(address).await.unwrap();
+    let mut second = pin!(get(address, "/livez"));
+    timeout(Duration::from_millis(100), &mut second).await.unwrap_err();
+    drop(first);
+    assert!(second.await.ends_with("ok\n"));
+}
+
+#[tokio::test]
+async fn calls_are_counted_unless_their_method_is_made_up() {
+    let (_node, address) = serve(Offer::Everything, None).await;
+    for method in ["Put", "Put", "Invented"] {
+        let call =
+            format!("POST /etcdserverpb.KV/{method} HTTP/1.1\r\nContent-Type: application/grpc\r\nX: ");
+        ask(TcpStream::connect(address).await.unwrap(), &call).await.unwrap();
+    }
+    let shown = get(address, "/metrics").await;
+    let counted =
+        r#"{grpc_code="Internal",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 2"#;
+    assert!(shown.contains(counted) && !shown.contains("Invented"), "{shown}");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use quorate_etcd::wire::v3lockpb::{LockRequest, LockResponse, UnlockRequest, Unl
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{
     AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
-    AuthenticateRequest, AuthenticateResponse, LeaseGrantRequest, LeaseGrantResponse, PutRequest,
+    AuthenticateRequest, AuthenticateResponse, KeyValue, LeaseGrantRequest, LeaseGrantResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
@@ -166,6 +166,71 @@ async fn a_list_in_parts_is_the_whole_list() {
     assert_eq!(list(none).await.unwrap(), (String::new(), vec![0], false, 5));
     let sorted = RangeRequest { sort_order: 2, ..all };
     assert_eq!(list(sorted).await.unwrap_err().code(), Code::Unimplemented);
+}
+
+#[tokio::test]
+async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
+    let (node, channel) = first_of(1).await;
+    node.wait_for_leader().await.unwrap();
+    // More keys than are searched at once, and more bytes than the client takes before it reads.
+    let pair = |number: i64| KeyValue {
+        key: format!("{number:03}").into(),
+        value: vec![7; if number % 100 == 0 { 1 << 20 } else { usize::try_from(number).unwrap() }].into(),
+        create_revision: number + 2,
+        mod_revision: number + 2,
+        version: 1,
+        lease: 0,
+    };
+    let pairs: Vec<_> = (0..300).map(pair).collect();
+    for KeyValue { key, value, .. } in pairs.clone() {
+        let put = PutRequest { key, value, ..PutRequest::default() };
+        call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
+    }
+    let all = RangeRequest { key: "0".into(), range_end: "3".into(), ..RangeRequest::default() };
+    let mut client = Grpc::new(channel.clone());
+    client.ready().await.unwrap();
+    let (path, codec) = (PathAndQuery::from_static("/etcdserverpb.KV/Range"), ProstCodec::default());
+    let mut unread =
+        client.server_streaming(Request::new(all.clone()), path, codec).await.unwrap().into_inner();
+    timeout(PATIENCE, put(&channel, "", "299")).await.unwrap().unwrap();
+    let listed: RangeResponse = unread.message().await.unwrap().unwrap();
+    assert!(listed.kvs == pairs && listed.count == 300 && !listed.more);
+
+    let last = RangeRequest { keys_only: true, sort_order: 2, limit: 299, revision: 301, ..all };
+    let listed: RangeResponse = call(&channel, "/etcdserverpb.KV/Range", last).await.unwrap();
+    let keys = pairs.into_iter().skip(1).rev().map(|pair| KeyValue { value: "".into(), ..pair });
+    assert_eq!((listed.kvs, listed.count, listed.more), (keys.collect(), 300, true));
+}
+
+#[tokio::test]
+async fn a_lease_that_nobody_renews_ends_with_its_keys() {
+    let (node, channel) = first_of(1).await;
+    node.wait_for_leader().await.unwrap();
+    let mut answers = watch(&channel, "").await;
+    let grant = LeaseGrantRequest { ttl: 2, id: 7 };
+    call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
+    let put = PutRequest { key: "a/1".into(), lease: 7, ..PutRequest::default() };
+    call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
+    while hear(&mut answers).await.events.iter().all(|event| event.r#type == 0) {}
+}
+
+#[tokio::test]
+async fn each_holder_of_a_lock_is_told_a_higher_fencing_token() {
+    let (node, channel) = first_of(1).await;
+    node.wait_for_leader().await.unwrap();
+    let mut tokens = Vec::new();
+    for _ in 0..2 {
+        let mut client = Grpc::new(channel.clone());
+        client.ready().await.unwrap();
+        let (path, lock) =
+            (PathAndQuery::from_static("/v3lockpb.Lock/Lock"), LockRequest { name: "l".into(), lease: 0 });
+        let held: Response<LockResponse> =
+            client.unary(Request::new(lock), path, ProstCodec::default()).await.unwrap();
+        tokens.push(held.metadata().get("fencing-token").unwrap().to_str().unwrap().to_owned());
+        let unlock = UnlockRequest { key: held.into_inner().key };
+        call::<_, UnlockResponse>(&channel, "/v3lockpb.Lock/Unlock", unlock).await.unwrap();
+    }
+    assert_eq!(tokens, ["2", "4"], "the revisions that created their keys");
 }
 
 /// Adds the users root and ann, who may do everything with the keys under "a/". Then everybody needs an account.

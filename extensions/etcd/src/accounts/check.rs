@@ -100,7 +100,7 @@ impl Accounts {
         store: &Store,
     ) -> Result<(), AccountRefusal> {
         // It only lets time pass.
-        if matches!(command, Command::Tick) {
+        if matches!(command, Command::Tick | Command::Elapsed { .. }) {
             return Ok(());
         }
         let Some(user) = self.asking(caller)? else { return Ok(()) };

@@ -11,6 +11,12 @@ use super::Flags;
 use super::duration::duration;
 use super::url::{address, is_encrypted, list, of_peers};
 
+/// How often the members compare digests of their states. The store carries its digest along, so that costs an entry of each member.
+const COMPARED_EVERY_ENTRIES: u64 = 10_000;
+/// How much log lies between two snapshots: four times the usual, because each one writes all keys and their history.
+const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
+const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
+
 /// What the flags mean for one member.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -193,6 +199,9 @@ fn timing(flags: &Flags) -> Result<NodeConfig, String> {
         .heartbeat(heartbeat)
         .election_timeout_min(election)
         .election_timeout_max(election.saturating_mul(2))
+        .compare_every_entries(COMPARED_EVERY_ENTRIES)
+        .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
+        .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
         // As long as etcd's clients are used to wait.
         .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
     config.check().map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;
@@ -209,6 +218,7 @@ fn server(flags: &Flags, timing: &NodeConfig) -> Result<ServerConfig, String> {
         token_lifetime: Duration::from_secs(seconds),
         bcrypt_cost: bcrypt_cost
             .ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
+        ..ServerConfig::default()
     })
 }
 

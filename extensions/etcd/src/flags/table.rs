@@ -95,7 +95,7 @@ pub(super) const TABLE: &[Entry] = &[
     used("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
     used("bcrypt-cost", "10", "how hard passwords are to guess from their hashes, from 4 to 31"),
     used("log-level", "info", "error, warn, info, debug or trace"),
-    idle("snapshot-count", "a snapshot is taken after 64 MiB of log"),
+    idle("snapshot-count", "a snapshot is taken after 256 MiB of log"),
     idle("max-snapshots", NO_FILE),
     idle("max-wals", NO_FILE),
     idle("quota-backend-bytes", "there is no quota; the state must fit into memory"),

@@ -20,7 +20,7 @@ pub(crate) fn pair(pair: KeyValue) -> wire::KeyValue {
     }
 }
 
-pub(super) fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> RangeResponse {
+fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> RangeResponse {
     RangeResponse {
         header,
         kvs: found.pairs.into_iter().map(pair).collect(),

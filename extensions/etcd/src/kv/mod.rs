@@ -1,17 +1,18 @@
 //! The service KV: reads, changes and transactions of keys, and compaction.
 
 mod answer;
+pub(crate) mod list;
 mod pages;
 mod question;
+pub(crate) mod shown;
 
 use std::pin::Pin;
 
 use coordination::{
-    Command, Contents, Done, RangeAnswer, RangeQuery, Revision, Transaction, TransactionAnswer,
+    Command, Contents, Done, RangeQuery, Revision, Selection, Transaction, TransactionAnswer,
 };
 use futures::Stream;
 use quorate::ReadLevel;
-use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::kv::pages::Pages;
@@ -20,30 +21,17 @@ use crate::status::{check_size, of_account, of_refusal};
 use crate::wire::kv_server::Kv;
 use crate::wire::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
+    RangeRequest, RangeStreamResponse, TxnRequest, TxnResponse,
 };
 
 pub(crate) use answer::pair;
 pub(crate) use question::key_range;
 
-/// A store with less content is searched at once; a larger one by another thread, so that nobody waits for a long list.
-const SEARCHED_HERE_BYTES_MAX: u64 = 256 << 10;
+/// A search that looks at no more keys is done at once; a longer one by another thread, so that nobody waits for it.
+const QUICK_KEYS_MAX: u64 = 256;
 
 #[async_trait]
 impl Kv for Member {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let request = request.into_inner();
-        let query = question::query(&request)?;
-        let level = if request.serializable { LOCAL } else { ReadLevel::Linearizable };
-        let range = key_range(request.key.clone(), request.range_end.clone())?;
-        let contents = self.readable(&range, level).await?;
-        // At an earlier revision, a range has to look at every key that has changed since.
-        let is_quick = request.range_end.is_empty() || request.revision <= 0 && is_small(&contents);
-        let found = search(contents, query, is_quick).await?;
-        let header = self.header(found.revision);
-        Ok(Response::new(answer::range(found, header)))
-    }
-
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
 
     async fn range_stream(
@@ -118,28 +106,16 @@ impl Member {
         let (accounts, store) =
             self.read(level, |state| (state.accounts.clone(), state.store.clone())).await?;
         accounts.check_transaction(self.caller(), &transaction, &store).map_err(of_account)?;
-        let seen = spawn_blocking(move || store.preview(&transaction)).await;
-        let seen = seen.map_err(|error| Status::internal(format!("the reads ended early: {error}")))?;
+        let seen = self.searches().run(move || store.preview(&transaction)).await?;
         seen.map_err(|refusal| of_refusal(&refusal))
     }
-}
 
-/// Whether all keys, as they are now, can be searched at once.
-pub(crate) const fn is_small(contents: &Contents) -> bool {
-    contents.live_bytes() <= SEARCHED_HERE_BYTES_MAX
-}
-
-/// Searches at once if that is quick, and else on another thread.
-pub(crate) async fn search(
-    contents: Contents,
-    query: RangeQuery,
-    is_quick: bool,
-) -> Result<RangeAnswer, Status> {
-    let found = if is_quick {
-        contents.range(&query)
-    } else {
-        let found = spawn_blocking(move || contents.range(&query)).await;
-        found.map_err(|error| Status::internal(format!("the search ended early: {error}")))?
-    };
-    found.map_err(|refusal| of_refusal(&refusal))
+    /// Searches at once if that is quick, and else on another thread.
+    pub(crate) async fn search(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Status> {
+        let found = match contents.select(&query, QUICK_KEYS_MAX) {
+            Ok(None) => self.searches().run(move || contents.select(&query, u64::MAX)).await?,
+            found => found,
+        };
+        found.map(Option::unwrap_or_default).map_err(|refusal| of_refusal(&refusal))
+    }
 }

@@ -2,7 +2,6 @@
 
 use coordination::{Contents, Detail};
 use futures::{Stream, stream};
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use crate::kv::{answer, question};
@@ -58,8 +57,7 @@ impl Pages {
             (Vec::new(), false)
         } else {
             let contents = self.contents.clone();
-            let page = spawn_blocking(move || contents.page(&query, PART_BYTES)).await;
-            let page = page.map_err(|error| Status::internal(format!("the search ended early: {error}")))?;
+            let page = self.member.searches().run(move || contents.page(&query, PART_BYTES)).await?;
             page.map_err(|refusal| of_refusal(&refusal))?
         };
         self.sent += found.len() as u64;
@@ -83,6 +81,6 @@ impl Pages {
     /// How many keys are left.
     async fn count(self) -> Result<u64, Status> {
         let query = question::query(&self.request)?.detail(Detail::Count);
-        Ok(super::search(self.contents, query, false).await?.count)
+        Ok(self.member.search(self.contents, query).await?.count)
     }
 }

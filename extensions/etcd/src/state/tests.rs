@@ -65,6 +65,18 @@ fn restored_accounts_permit_the_same() {
     assert_eq!((reads("b"), reads("c")), (Ok(()), Err(AccountRefusal::Denied)));
 }
 
+#[test]
+fn an_alarm_is_in_snapshots_until_it_is_disarmed() {
+    let (mut state, at) = (with_accounts(), ApplyContext { index: Index(3), offset: 0, time: LogTime(0) });
+    let (before, alarm) = (written(&state), Alarm { member: 7, kind: 1 });
+    state.apply(at, Command::Raise(alarm)).unwrap();
+    let mut restored = State::default();
+    restored.restore(&mut &written(&state)[..]).unwrap();
+    assert_eq!((&restored.alarms, restored.digest()), (&[alarm].into(), state.digest()));
+    restored.apply(at, Command::Disarm(alarm)).unwrap();
+    assert_eq!(written(&restored), before);
+}
+
 /// What the version before accounts wrote: a member that tells its name, and the key "a".
 #[test]
 fn a_snapshot_from_before_accounts_opens_and_is_written_the_same() {

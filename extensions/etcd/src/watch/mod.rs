@@ -1,25 +1,20 @@
 //! The service Watch: streams with many watchers each.
 
+mod answer;
 mod stream;
 mod watcher;
 
-use tonic::{Request, Response, Status, Streaming, async_trait};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tonic::body::Body;
 
 use crate::member::Member;
-use crate::status::NEEDS_LEADER;
+use crate::pieces;
+use crate::watch::answer::Answers;
 use crate::watch::stream::WatchStream;
-use crate::wire::WatchRequest;
-use crate::wire::watch_server::Watch;
 
-#[async_trait]
-impl Watch for Member {
-    type WatchStream = WatchStream;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<WatchRequest>>,
-    ) -> Result<Response<WatchStream>, Status> {
-        let needs_leader = request.metadata().get(NEEDS_LEADER).is_some_and(|value| value == "true");
-        Ok(Response::new(WatchStream::new(self.clone(), request.into_inner(), needs_leader)))
-    }
+/// Answers a call of Watch. If its client needs a leader, the stream ends without one.
+pub(crate) fn answer(member: Member, call: Request<Incoming>, needs_leader: bool) -> Response<Body> {
+    let stream = WatchStream::new(member, pieces::requests(call), needs_leader);
+    pieces::response(Body::new(Answers::of(stream)))
 }

@@ -1,15 +1,17 @@
 //! [`WatchStream`]: what one client hears of its watchers.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::Revision;
+use futures::future::AbortHandle;
 use futures::stream::{BoxStream, SelectAll, Stream, StreamExt, unfold};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
 
@@ -17,7 +19,8 @@ use crate::accounts::Accounts;
 use crate::kv::key_range;
 use crate::member::{Member, signed};
 use crate::standing::Standing;
-use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped};
+use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
+use crate::watch::answer::Answer;
 use crate::watch::watcher::{Notice, Watcher};
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -26,21 +29,24 @@ use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchRespons
 const NOTIFIED_EVERY: Duration = Duration::from_secs(5);
 /// The id of an answer that concerns no watcher, or all.
 const NO_WATCHER: i64 = -1;
+/// What a watcher takes beside its keys, roughly.
+const WATCHER_BYTES: usize = 1 << 10;
 /// A watcher without a key begins here.
 const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 
 /// What one client hears of its watchers. It is asked for the next answer only when the client can take one, so a slow client holds nothing
 /// but its place in the history.
-pub(crate) struct WatchStream {
+pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
     watchers: SelectAll<Watcher>,
     /// The accounts, whenever they change.
     accounts: BoxStream<'static, Arc<Accounts>>,
-    ids: BTreeSet<i64>,
+    /// What cancels each watcher that the client knows of.
+    ids: BTreeMap<i64, AbortHandle>,
     /// The next id that the server chooses. It never goes back: a client may still be hearing of an earlier watcher.
     next_id: i64,
-    answers: VecDeque<WatchResponse>,
+    answers: VecDeque<Answer>,
     /// The client wants to know how far all of its watchers are.
     asks_for_progress: bool,
     notifying: Option<Interval>,
@@ -69,7 +75,7 @@ impl WatchStream {
             requests: Some(requests),
             watchers: SelectAll::new(),
             accounts: accounts.boxed(),
-            ids: BTreeSet::new(),
+            ids: BTreeMap::new(),
             next_id: 0,
             answers: VecDeque::new(),
             asks_for_progress: false,
@@ -85,7 +91,7 @@ impl WatchStream {
                 let header = self.member.header_now();
                 let answer = WatchResponse { header, created: true, ..WatchResponse::default() };
                 let created = self.create(&request, header.map_or(0, |now| now.revision));
-                self.answers.push_back(match created {
+                let answer = match created {
                     Ok(watch_id) => WatchResponse { watch_id, ..answer },
                     Err(reason) => WatchResponse {
                         watch_id: NO_WATCHER,
@@ -93,7 +99,8 @@ impl WatchStream {
                         cancel_reason: reason,
                         ..answer
                     },
-                });
+                };
+                self.answers.push_back(answer.into());
             }
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.asks_for_progress = true,
@@ -103,31 +110,28 @@ impl WatchStream {
 
     /// An unknown id is ignored: the watcher may have ended meanwhile.
     fn cancel(&mut self, watch_id: i64) {
-        if self.ids.remove(&watch_id) {
-            // An id may be used again before the stream has dropped its former watcher.
-            self.watchers.iter_mut().filter(|watcher| watcher.id == watch_id).for_each(|watcher| {
-                watcher.cancel();
-            });
+        if let Some(canceller) = self.ids.remove(&watch_id) {
+            canceller.abort();
             let header = self.member.header_now();
             let answer = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-            self.answers.push_back(answer);
+            self.answers.push_back(answer.into());
         }
     }
 
     /// Ends the watchers whose client may not read their keys any more.
     fn cancel_forbidden(&mut self, accounts: &Accounts) {
-        for watcher in &mut self.watchers {
+        for watcher in self.watchers.iter().filter(|watcher| watcher.is_live()) {
             if let Err(refusal) = accounts.check_read(self.member.caller(), &watcher.range)
-                && watcher.cancel()
+                && let Some(canceller) = self.ids.remove(&watcher.id)
             {
-                self.ids.remove(&watcher.id);
-                self.answers.push_back(WatchResponse {
+                canceller.abort();
+                self.answers.push_back(Answer::from(WatchResponse {
                     header: self.member.header_now(),
                     watch_id: watcher.id,
                     canceled: true,
                     cancel_reason: in_words(&of_account(refusal)),
                     ..WatchResponse::default()
-                });
+                }));
             }
         }
     }
@@ -137,8 +141,12 @@ impl WatchStream {
     /// # Errors
     /// The reason for the client.
     fn create(&mut self, request: &WatchCreateRequest, now: i64) -> Result<i64, String> {
-        let key = if request.key.is_empty() { SMALLEST_KEY } else { request.key.clone() };
-        let range = key_range(key, request.range_end.clone()).ok().filter(|range| !range.is_empty());
+        // Copied: they are parts of a buffer, which would stay as long as the watcher.
+        let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
+        let room = self.member.room_to_watch(WATCHER_BYTES + key.len() + end.len());
+        let room = room.ok_or_else(|| in_words(&too_many_requests()))?;
+        let key = if key.is_empty() { SMALLEST_KEY } else { key };
+        let range = key_range(key, end).ok().filter(|range| !range.is_empty());
         let range = range.ok_or("mvcc: watcher range is empty")?;
         let is_permitted = self.member.accounts().check_read(self.member.caller(), &range);
         is_permitted.map_err(|refusal| in_words(&of_account(refusal)))?;
@@ -149,14 +157,15 @@ impl WatchStream {
         };
         let id = match request.watch_id {
             0 => self.choose_id(),
-            id if self.ids.contains(&id) => {
+            id if self.ids.contains_key(&id) => {
                 return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
             }
             id => id,
         };
-        self.ids.insert(id);
         let watch = self.member.watches().watch(range.clone(), Some(Revision(first)));
-        self.watchers.push(Watcher::new(id, range, watch, request));
+        let (watcher, canceller) = Watcher::new(id, range, watch, request, room);
+        self.ids.insert(id, canceller);
+        self.watchers.push(watcher);
         if request.progress_notify && self.notifying.is_none() {
             self.notifying = Some(interval_at(Instant::now() + NOTIFIED_EVERY, NOTIFIED_EVERY));
         }
@@ -164,7 +173,7 @@ impl WatchStream {
     }
 
     fn choose_id(&mut self) -> i64 {
-        while self.ids.contains(&self.next_id) {
+        while self.ids.contains_key(&self.next_id) {
             self.next_id += 1;
         }
         self.next_id += 1;
@@ -175,17 +184,20 @@ impl WatchStream {
         match notice {
             Notice::Changes(revision, answers) => {
                 let header = self.member.header(revision);
-                self.answers.extend(answers.into_iter().map(|answer| WatchResponse { header, ..answer }));
+                for mut answer in answers {
+                    answer.fields.header = header;
+                    self.answers.push_back(answer);
+                }
             }
             Notice::Compacted(compacted) => {
                 self.ids.remove(&watch_id);
-                self.answers.push_back(WatchResponse {
+                self.answers.push_back(Answer::from(WatchResponse {
                     header: Some(ResponseHeader::default()),
                     watch_id,
                     canceled: true,
                     compact_revision: signed(compacted.0),
                     ..WatchResponse::default()
-                });
+                }));
             }
         }
     }
@@ -195,21 +207,25 @@ impl WatchStream {
         let progress = self.watchers.iter().map(Watcher::progress).min();
         if let Some(Some(revision)) = progress.filter(|_| !self.ids.is_empty()) {
             let header = self.member.header(revision);
-            self.answers.push_back(WatchResponse {
+            self.answers.push_back(Answer::from(WatchResponse {
                 header,
                 watch_id: NO_WATCHER,
                 ..WatchResponse::default()
-            });
+            }));
             self.asks_for_progress = false;
         }
     }
 
     fn notify(&mut self) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_notified) {
-            let progress = watcher.progress().filter(|_| watcher.is_idle && self.ids.contains(&watcher.id));
+            let progress = watcher.progress().filter(|_| watcher.is_idle && watcher.is_live());
             if let Some(revision) = progress {
                 let (header, watch_id) = (self.member.header(revision), watcher.id);
-                self.answers.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() });
+                self.answers.push_back(Answer::from(WatchResponse {
+                    header,
+                    watch_id,
+                    ..WatchResponse::default()
+                }));
             }
             watcher.is_idle = true;
         }
@@ -217,7 +233,7 @@ impl WatchStream {
 }
 
 impl Stream for WatchStream {
-    type Item = Result<WatchResponse, Status>;
+    type Item = Result<Answer, Status>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
@@ -230,6 +246,8 @@ impl Stream for WatchStream {
             if let Some(answer) = this.answers.pop_front() {
                 return Poll::Ready(Some(Ok(answer)));
             }
+            // A stream that always has something to do would keep the node and all other clients from their turns.
+            ready!(pin!(consume_budget()).poll(cx));
             // Requests come first: clients wait for the answer to one before they send the next.
             if let Some(requests) = &mut this.requests {
                 match requests.poll_next_unpin(cx) {
@@ -252,7 +270,7 @@ impl Stream for WatchStream {
                 this.cancel_forbidden(&accounts);
             }
             if let Poll::Ready(Some((id, notice))) = notice {
-                if this.ids.contains(&id) {
+                if this.ids.contains_key(&id) {
                     this.tell(id, notice);
                 }
                 continue;

@@ -1,29 +1,31 @@
 //! [`Watcher`]: one watcher of a stream.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, ready};
 
-use coordination::{Changes, KeyRange, Refusal, Revision, Watch};
-use futures::Stream;
-use prost::Message;
+use coordination::{Event, KeyRange, Refusal, Revision, Watch};
+use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
+use futures::{FutureExt, Stream};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::kv::pair;
-use crate::wire::event::EventType;
+use crate::watch::answer::{Answer, event_bytes};
 use crate::wire::watch_create_request::FilterType;
-use crate::wire::{Event, WatchCreateRequest, WatchResponse};
+use crate::wire::{WatchCreateRequest, WatchResponse};
 
 /// Events of one answer, in bytes, unless a single revision has more.
-const ANSWER_BYTES: usize = 1 << 20;
+const ANSWER_BYTES: u64 = 1 << 20;
 /// A client that accepts fragments gets none that is larger, unless a single event is.
-const FRAGMENT_BYTES_MAX: usize = 2 << 20;
+const FRAGMENT_BYTES_MAX: u64 = 2 << 20;
 
 /// One watcher of a stream. It is a stream itself, which ends once the watcher was cancelled.
 #[expect(clippy::struct_excessive_bools, reason = "most are wishes of the client, as it sent them")]
 pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) range: KeyRange,
-    /// `None` once it was cancelled.
+    /// `None` once its changes are gone.
     watch: Option<Watch>,
+    /// Resolves once it was cancelled.
+    cancelled: Abortable<Pending<()>>,
     shows_previous: bool,
     hides_puts: bool,
     hides_deletes: bool,
@@ -32,58 +34,61 @@ pub(super) struct Watcher {
     pub(super) is_notified: bool,
     /// It had no events since the last such answer was due.
     pub(super) is_idle: bool,
-    waker: Option<Waker>,
+    _room: OwnedSemaphorePermit,
 }
 
 /// What a watcher has to say.
 pub(super) enum Notice {
     /// These answers, which still lack a header, show all changes up to the revision.
-    Changes(Revision, Vec<WatchResponse>),
+    Changes(Revision, Vec<Answer>),
     /// The changes that it is to show next are gone, because the store was compacted up to this revision. The watcher has ended.
     Compacted(Revision),
 }
 
 impl Watcher {
-    pub(super) fn new(id: i64, range: KeyRange, watch: Watch, request: &WatchCreateRequest) -> Self {
+    /// A watcher, and what cancels it.
+    pub(super) fn new(
+        id: i64,
+        range: KeyRange,
+        watch: Watch,
+        request: &WatchCreateRequest,
+        room: OwnedSemaphorePermit,
+    ) -> (Self, AbortHandle) {
+        let (cancelled, canceller) = abortable(pending());
         let hides = |filter: FilterType| request.filters.contains(&filter.into());
-        Self {
+        let watcher = Self {
             id,
             range,
             watch: Some(watch),
+            cancelled,
             shows_previous: request.prev_kv,
             hides_puts: hides(FilterType::Noput),
             hides_deletes: hides(FilterType::Nodelete),
             accepts_fragments: request.fragment,
             is_notified: request.progress_notify,
             is_idle: false,
-            waker: None,
-        }
+            _room: room,
+        };
+        (watcher, canceller)
     }
 
-    /// Returns whether it was still there.
-    pub(super) fn cancel(&mut self) -> bool {
-        // So that the stream sees its end.
-        self.waker.take().into_iter().for_each(Waker::wake);
-        self.watch.take().is_some()
+    /// Whether its client still hears of it. If not, its id may be another one's already.
+    pub(super) fn is_live(&self) -> bool {
+        self.watch.is_some() && !self.cancelled.is_aborted()
     }
 
     /// Up to which revision its client has seen everything; `None` while there is more to show. A cancelled one holds nobody up.
     pub(super) fn progress(&self) -> Option<Revision> {
-        self.watch.as_ref().map_or(Some(Revision(u64::MAX)), Watch::progress)
+        self.watch.as_ref().filter(|_| self.is_live()).map_or(Some(Revision(u64::MAX)), Watch::progress)
     }
 
-    fn events(&self, changes: Changes) -> Vec<Event> {
-        let is_shown = |is_delete: bool| if is_delete { !self.hides_deletes } else { !self.hides_puts };
-        let shown = changes.events.into_iter().filter(|event| is_shown(event.is_delete));
-        let event = |event: coordination::Event| {
-            let before = event.before.filter(|_| self.shows_previous);
-            Event {
-                r#type: if event.is_delete { EventType::Delete } else { EventType::Put }.into(),
-                kv: Some(pair((*event.now).clone())),
-                prev_kv: before.map(|before| pair((*before).clone())),
-            }
-        };
-        shown.map(event).collect()
+    /// What the client wants to see of these.
+    fn shown(&self, mut events: Vec<Event>) -> Vec<Event> {
+        events.retain_mut(|event| {
+            event.before.take_if(|_| !self.shows_previous);
+            if event.is_delete { !self.hides_deletes } else { !self.hides_puts }
+        });
+        events
     }
 }
 
@@ -92,76 +97,72 @@ impl Stream for Watcher {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        loop {
-            let Some(watch) = &mut this.watch else { return Poll::Ready(None) };
-            let notice = match watch.poll_next(cx) {
-                Poll::Pending => {
-                    this.waker = Some(cx.waker().clone());
+        let Some(watch) = &mut this.watch else { return Poll::Ready(None) };
+        if this.cancelled.poll_unpin(cx).is_ready() {
+            return Poll::Ready(None);
+        }
+        let notice = match ready!(watch.poll_next(cx)) {
+            Ok(changes) => {
+                // The store's revision, unless more changes wait: a client may go on behind what it heard last.
+                let revision = watch.progress().unwrap_or(changes.revision);
+                let events = this.shown(changes.events);
+                if events.is_empty() {
+                    // A long history of hidden events would hold up all others.
+                    cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Poll::Ready(Ok(changes)) => {
-                    // The store's revision, unless more changes wait: a client may go on behind what it heard last.
-                    let revision = watch.progress().unwrap_or(changes.revision);
-                    let events = this.events(changes);
-                    if events.is_empty() {
-                        continue;
-                    }
-                    this.is_idle = false;
-                    Notice::Changes(revision, packed(this.id, events, this.accepts_fragments))
-                }
-                Poll::Ready(Err(refusal)) => {
-                    this.watch = None;
-                    let Refusal::Compacted { compacted, .. } = refusal else { return Poll::Ready(None) };
-                    Notice::Compacted(compacted)
-                }
-            };
-            return Poll::Ready(Some((this.id, notice)));
-        }
+                this.is_idle = false;
+                Notice::Changes(revision, packed(this.id, events, this.accepts_fragments))
+            }
+            Err(refusal) => {
+                this.watch = None;
+                let Refusal::Compacted { compacted, .. } = refusal else { return Poll::Ready(None) };
+                Notice::Compacted(compacted)
+            }
+        };
+        Poll::Ready(Some((this.id, notice)))
     }
 }
 
 /// Puts events into answers of bounded size. Those of one revision stay together, unless the client accepts fragments.
-fn packed(watch_id: i64, events: Vec<Event>, accepts_fragments: bool) -> Vec<WatchResponse> {
-    let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
-    let mut answers: Vec<WatchResponse> = Vec::new();
-    let mut bytes = 0;
+fn packed(watch_id: i64, events: Vec<Event>, accepts_fragments: bool) -> Vec<Answer> {
+    let fields = || WatchResponse { watch_id, ..WatchResponse::default() };
+    let mut last = Answer { fields: fields(), events: Vec::with_capacity(events.len()), events_bytes: 0 };
+    let mut answers = Vec::new();
     for event in events {
-        let next_bytes = bytes + event.encoded_len();
-        let last = answers.last_mut().filter(|answer| {
-            let continues = answer.events.last().is_some_and(|last| revision_of(last) == revision_of(&event));
+        let bytes = event_bytes(&event);
+        if let Some(before) = last.events.last() {
+            let continues = before.now.mod_revision == event.now.mod_revision;
             let bytes_max = if continues { FRAGMENT_BYTES_MAX } else { ANSWER_BYTES };
-            next_bytes <= bytes_max || continues && !accepts_fragments
-        });
-        if let Some(last) = last {
-            last.events.push(event);
-            bytes = next_bytes;
-            continue;
+            if last.events_bytes + bytes > bytes_max && (accepts_fragments || !continues) {
+                last.fields.fragment = continues;
+                answers.push(std::mem::replace(&mut last, fields().into()));
+            }
         }
-        bytes = event.encoded_len();
-        if let Some(full) = answers.last_mut() {
-            full.fragment = full.events.last().is_some_and(|last| revision_of(last) == revision_of(&event));
-        }
-        answers.push(WatchResponse { watch_id, events: vec![event], ..WatchResponse::default() });
+        last.events.push(event);
+        last.events_bytes += bytes;
     }
+    answers.push(last);
     answers
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::wire::KeyValue;
+    use coordination::KeyValue;
 
-    fn event(revision: i64, bytes: usize) -> Event {
-        let kv = KeyValue { mod_revision: revision, value: vec![0; bytes].into(), ..KeyValue::default() };
-        Event { kv: Some(kv), ..Event::default() }
+    use super::*;
+
+    fn event(revision: u64, bytes: u64) -> Event {
+        let value = vec![0; bytes as usize].into();
+        let now = KeyValue { mod_revision: Revision(revision), value, ..KeyValue::default() };
+        Event { now: now.into(), before: None, is_delete: false }
     }
 
     /// The revisions in each answer, and whether it continues.
-    fn shape(answers: Vec<WatchResponse>) -> Vec<(Vec<i64>, bool)> {
-        let revisions = |answer: &WatchResponse| {
-            answer.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
-        };
-        answers.iter().map(|answer| (revisions(answer), answer.fragment)).collect()
+    fn shape(answers: Vec<Answer>) -> Vec<(Vec<u64>, bool)> {
+        let revisions =
+            |answer: &Answer| answer.events.iter().map(|event| event.now.mod_revision.0).collect();
+        answers.iter().map(|answer| (revisions(answer), answer.fields.fragment)).collect()
     }
 
     #[test]

@@ -163,6 +163,10 @@ fn shown(method: &MethodDescriptor, answer: Result<Bytes, Status>) -> String {
     let mut message = DynamicMessage::decode(method.output(), answer).unwrap();
     if let Some(Value::Message(header)) = message.get_field_by_name_mut("header") {
         ["cluster_id", "member_id", "raft_term"].iter().for_each(|field| header.clear_field_by_name(field));
+        // etcd 3.4 leaves this header empty.
+        if method.name() == "Alarm" {
+            header.clear_field_by_name("revision");
+        }
     }
     message.clear_field_by_name("token");
     message.to_text_format()

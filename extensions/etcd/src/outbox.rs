@@ -1,0 +1,102 @@
+//! [`Outbox`]: sends what a connection has written in one turn with one system call.
+//!
+//! HTTP/2 flushes after each message of 256 bytes or more, however many others wait behind it.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tonic::codegen::StdError;
+
+/// So many bytes wait at most. Then the writer waits for the socket.
+const WAITING_BYTES_MAX: usize = 64 << 10;
+
+/// A stream that ignores flushes. The connection gets one clone, and another one [`drive`](Self::drive)s the connection.
+pub(crate) struct Outbox<I>(Arc<Mutex<Waiting<I>>>);
+
+struct Waiting<I> {
+    stream: I,
+    bytes: Vec<u8>,
+    /// How many of them the stream has taken.
+    sent: usize,
+}
+
+impl<I> Clone for Outbox<I> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<I> Outbox<I> {
+    pub(crate) fn new(stream: I) -> Self {
+        Self(Arc::new(Mutex::new(Waiting { stream, bytes: Vec::new(), sent: 0 })))
+    }
+
+    /// Only the connection's own task locks it.
+    fn waiting(&self) -> MutexGuard<'_, Waiting<I>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<I: AsyncWrite + Unpin> Outbox<I> {
+    /// Runs the connection, and sends what it has written whenever it has nothing more to do.
+    pub(crate) async fn drive<C, E>(&self, mut connection: Pin<&mut C>) -> Result<(), StdError>
+    where
+        C: Future<Output = Result<(), E>>,
+        E: Into<StdError>,
+    {
+        poll_fn(|cx| {
+            let ended = connection.as_mut().poll(cx).map_err(Into::into);
+            match self.waiting().poll_send(cx) {
+                Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
+                _ => ended,
+            }
+        })
+        .await
+    }
+}
+
+impl<I: AsyncWrite + Unpin> Waiting<I> {
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.sent < self.bytes.len() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.bytes[self.sent..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.sent += written,
+            }
+        }
+        self.bytes.clear();
+        self.sent = 0;
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+}
+
+impl<I: AsyncRead + Unpin> AsyncRead for Outbox<I> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.waiting().stream).poll_read(cx, into)
+    }
+}
+
+impl<I: AsyncWrite + Unpin> AsyncWrite for Outbox<I> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut waiting = self.waiting();
+        if waiting.bytes.len() == WAITING_BYTES_MAX {
+            ready!(waiting.poll_send(cx))?;
+        }
+        let taken = bytes.len().min(WAITING_BYTES_MAX - waiting.bytes.len());
+        waiting.bytes.extend_from_slice(&bytes[..taken]);
+        Poll::Ready(Ok(taken))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut waiting = self.waiting();
+        ready!(waiting.poll_send(cx))?;
+        Pin::new(&mut waiting.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,51 @@
+//! What gRPC puts around messages, for the methods that encode their answers piece by piece. Generated ones encode each as a whole.
+
+use bytes::{BufMut, Bytes};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, Request, Response};
+use prost::Message;
+use tonic::body::Body;
+use tonic::codec::BufferSettings;
+use tonic::{Status, Streaming};
+use tonic_prost::ProstDecoder;
+
+use crate::server::MESSAGE_BYTES_MAX;
+
+/// After so many bytes the next piece begins.
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
+/// Before each message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+/// Most requests fit. The decoder makes room for longer ones.
+const REQUEST_BYTES: usize = 256;
+
+/// The messages of a call.
+pub(crate) fn requests<Q: Message + Default + 'static>(call: Request<Incoming>) -> Streaming<Q> {
+    let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, PIECE_BYTES));
+    Streaming::new_request(decoder, call.into_body(), None, Some(MESSAGE_BYTES_MAX))
+}
+
+pub(crate) fn response(pieces: Body) -> Response<Body> {
+    let mut response = Response::new(pieces);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+/// Begins a message with these fields. Further ones of so many bytes must follow: fields may come in any order.
+pub(crate) fn begin(fields: &impl Message, further_bytes: u64, piece: &mut Vec<u8>) -> Result<(), Status> {
+    let bytes = fields.encoded_len() as u64 + further_bytes;
+    let too_long = |_| Status::resource_exhausted(format!("a message cannot have {bytes} bytes"));
+    let bytes = u32::try_from(bytes).map_err(too_long)?;
+    piece.reserve(PREFIX_BYTES + (bytes as usize).min(2 * PIECE_BYTES));
+    piece.put_u8(0);
+    piece.put_u32(bytes);
+    fields.encode_raw(piece);
+    Ok(())
+}
+
+/// What follows the last message.
+pub(crate) fn end(status: &Status) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::with_capacity(1);
+    status.add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
+}

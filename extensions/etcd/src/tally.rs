@@ -1,0 +1,51 @@
+//! [`Tally`]: how many calls of each method were answered, and how.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::{Mutex, PoisonError};
+
+use hyper::HeaderMap;
+use tonic::{Code, Status};
+
+/// The methods that answer with a stream. How that ends is not known when it begins.
+const STREAMS: [&str; 5] = ["RangeStream", "Watch", "LeaseKeepAlive", "Snapshot", "Observe"];
+
+/// The calls by their paths, and by the codes of their answers.
+#[derive(Default)]
+pub(crate) struct Tally(Mutex<BTreeMap<String, BTreeMap<i32, u64>>>);
+
+/// The code of an answer that begins with these headers. A success tells its code only at its end.
+pub(crate) fn code_of(headers: &HeaderMap) -> Code {
+    headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
+}
+
+impl Tally {
+    /// Counts no method that is missing: clients can make up any number of those.
+    pub(crate) fn count(&self, path: &str, code: Code) {
+        if code == Code::Unimplemented {
+            return;
+        }
+        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match paths.get_mut(path) {
+            Some(codes) => *codes.entry(code.into()).or_default() += 1,
+            None => drop(paths.insert(path.to_owned(), [(code.into(), 1)].into())),
+        }
+    }
+
+    /// As etcd's metrics have it.
+    pub(crate) fn show(&self, all: &mut String) {
+        all.push_str("# TYPE grpc_server_handled_total counter\n");
+        for (path, codes) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+            for (code, calls) in codes.iter().filter(|_| !STREAMS.contains(&method)) {
+                let code = match Code::from(*code) {
+                    Code::Ok => "OK".to_owned(),
+                    Code::Cancelled => "Canceled".to_owned(),
+                    other => format!("{other:?}"),
+                };
+                let labels = format!(r#"grpc_code="{code}",grpc_method="{method}",grpc_service="{service}""#);
+                let _ = writeln!(all, r#"grpc_server_handled_total{{{labels},grpc_type="unary"}} {calls}"#);
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! [`Threads`]: where work is done that would hold up the node's task.
+
+use std::sync::Arc;
+use std::thread::available_parallelism;
+
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+/// Threads for one kind of work: half as many as there are processors, so that clients that ask for it leave the others theirs.
+pub(crate) struct Threads(Arc<Semaphore>);
+
+impl Default for Threads {
+    fn default() -> Self {
+        let turns = available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+        Self(Arc::new(Semaphore::new(turns)))
+    }
+}
+
+impl Threads {
+    /// Does the work once its turn has come. The turn lasts until the work is done, also if the client leaves meanwhile.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let turn =
+            self.0.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
+        let done = spawn_blocking(move || {
+            let _turn = turn;
+            work()
+        });
+        done.await.map_err(|error| Status::internal(format!("the work ended early: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_leaves_frees_no_turn_before_its_work_is_done() {
+        let threads = Threads(Arc::new(Semaphore::new(1)));
+        let (end, ended) = mpsc::channel::<()>();
+        assert!(threads.run(move || ended.recv()).now_or_never().is_none());
+        assert_eq!(threads.0.available_permits(), 0);
+        drop(end);
+        threads.run(|| ()).await.unwrap();
+    }
+}
