@@ -1,0 +1,110 @@
+//! [`Client`]: what all servers are asked with: tonic, as programs in Rust use it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use prost::Message;
+use quorate_etcd::wire::{
+    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+};
+use tokio::task::JoinSet;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Streaming};
+use tonic_prost::ProstCodec;
+
+use crate::Failure;
+
+/// So many clients share a connection: HTTP/2 carries many requests at once.
+const CLIENTS_PER_CONNECTION: usize = 16;
+pub const VALUE: &[u8] = &[7; 256];
+
+/// A client's share of a connection.
+#[derive(Clone)]
+pub struct Client(Grpc<Channel>);
+
+impl Client {
+    pub async fn connect(url: &str) -> Result<Self, Failure> {
+        let channel = Endpoint::from_shared(url.to_owned())?.connect().await?;
+        Ok(Self(Grpc::new(channel).max_decoding_message_size(usize::MAX)))
+    }
+
+    pub async fn many(url: &str, clients: usize) -> Result<Vec<Self>, Failure> {
+        let mut connections = Vec::new();
+        for _ in 0..clients.div_ceil(CLIENTS_PER_CONNECTION) {
+            connections.push(Self::connect(url).await?);
+        }
+        Ok(connections.into_iter().cycle().take(clients).collect())
+    }
+
+    async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Failure>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut client = self.0.clone();
+        client.ready().await?;
+        let path = PathAndQuery::from_static(path);
+        Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+    }
+
+    /// Whether its member leads, or works without a leader.
+    pub async fn leads(&self) -> Result<bool, Failure> {
+        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
+        let is_leader = status.header.is_some_and(|header| header.member_id == status.leader);
+        Ok(is_leader || status.leader == 0 && status.errors.is_empty())
+    }
+
+    /// Returns the revision.
+    pub async fn put(&self, key: String, value: &'static [u8]) -> Result<i64, Failure> {
+        let put = PutRequest { key: key.into(), value: Bytes::from_static(value), ..PutRequest::default() };
+        let answer: PutResponse = self.call("/etcdserverpb.KV/Put", put).await?;
+        Ok(answer.header.ok_or("an answer has no header")?.revision)
+    }
+
+    /// Reads linearizably, and returns how many keys came.
+    pub async fn range(&self, key: String, range_end: &'static str) -> Result<usize, Failure> {
+        let range = RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() };
+        let answer: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
+        Ok(answer.kvs.len())
+    }
+
+    /// Ends the history, so that each round begins with as little of it.
+    pub async fn compact(&self) -> Result<(), Failure> {
+        let compact =
+            CompactionRequest { revision: self.put("compacted".to_owned(), &[]).await?, physical: true };
+        self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact).await.map(drop)
+    }
+
+    pub async fn watch(&self, requests: Vec<WatchRequest>) -> Result<Streaming<WatchResponse>, Failure> {
+        let mut client = self.0.clone();
+        client.ready().await?;
+        let requests = Request::new(stream::iter(requests).chain(stream::pending()));
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        Ok(client.streaming(requests, path, ProstCodec::default()).await?.into_inner())
+    }
+}
+
+/// The clients put so many keys, each with a request of its own.
+pub async fn put_all(
+    clients: Vec<Client>,
+    keys: usize,
+    key: fn(usize) -> String,
+    value: &'static [u8],
+) -> Result<(), Failure> {
+    let (turns, mut running) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    for client in clients {
+        let turns = turns.clone();
+        running.spawn(async move {
+            while let Some(turn) = Some(turns.fetch_add(1, Relaxed)).filter(|turn| *turn < keys) {
+                client.put(key(turn), value).await?;
+            }
+            Ok(())
+        });
+    }
+    running.join_all().await.into_iter().collect()
+}

@@ -1,0 +1,152 @@
+//! Three members of `quorate-etcd` beside three of etcd, with the same clients; and a server of the same crates that does nothing.
+//!
+//! ```text
+//! cargo bench -p quorate-etcd --profile release     the program as `cargo install` builds it
+//!     -- --etcd PROGRAM           etcd; if there is none, its column is left out
+//!        --engine raft            of our members
+//!        --only requests          or watchers, or list
+//!        --rounds 5 --seconds 2   of each row of requests
+//!        --clients 1,64,256
+//!        --watchers 1000 --puts 1000 --keys 1000000
+//!        --short                  little of everything, to see that it runs
+//! ```
+
+#![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
+#![allow(clippy::cast_precision_loss, reason = "figures for people")]
+
+mod ceiling;
+mod client;
+mod list;
+#[allow(dead_code, reason = "shared with other benchmarks")]
+#[path = "../../../../benches/shared/load.rs"]
+mod load;
+#[path = "../../../../benches/shared/median.rs"]
+mod median;
+#[path = "../../src/outbox.rs"]
+mod outbox;
+#[allow(dead_code, reason = "shared with other benchmarks")]
+#[path = "../../../../benches/shared/process.rs"]
+mod process;
+mod requests;
+#[allow(dead_code, reason = "shared with other benchmarks")]
+#[path = "../../../../benches/peers/src/rounds.rs"]
+mod rounds;
+mod servers;
+mod watchers;
+
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use tokio::runtime::{Builder, Runtime};
+
+use servers::{Program, Servers};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// How much is measured.
+struct Effort {
+    rounds: usize,
+    /// Of each measurement of requests.
+    time: Duration,
+    clients: Vec<usize>,
+    watchers: usize,
+    /// Each watcher sees so many.
+    puts: usize,
+    /// Of the list.
+    keys: usize,
+    /// How long servers may go on working after one measurement, before the next one begins.
+    settling_max: Duration,
+}
+
+impl Effort {
+    fn read() -> Result<Self, Failure> {
+        let is_short = env::args().any(|argument| argument == "--short");
+        let option = |name, whole: &str, short: &str| {
+            told(name).unwrap_or_else(|| if is_short { short } else { whole }.to_owned())
+        };
+        Ok(Self {
+            rounds: option("--rounds", "5", "1").parse()?,
+            time: Duration::try_from_secs_f64(option("--seconds", "2", "0.2").parse()?)?,
+            clients: option("--clients", "1,64,256", "1,32")
+                .split(',')
+                .map(str::parse)
+                .collect::<Result<_, _>>()?,
+            watchers: option("--watchers", "1000", "20").parse()?,
+            puts: option("--puts", "1000", "50").parse()?,
+            keys: option("--keys", "1000000", "500").parse()?,
+            settling_max: Duration::from_secs(if is_short { 0 } else { 60 }),
+        })
+    }
+}
+
+/// The word behind this option.
+fn told(name: &str) -> Option<String> {
+    env::args().skip_while(|argument| argument != name).nth(1)
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    Ok(Builder::new_current_thread().enable_all().build()?)
+}
+
+/// Ours, and etcd if it is there.
+fn programs() -> Result<Vec<Program>, Failure> {
+    let engine = format!("--engine={}", told("--engine").unwrap_or_else(|| "raft".to_owned()));
+    let ours = env!("CARGO_BIN_EXE_quorate-etcd").to_owned();
+    let mut programs = vec![Program { name: "quorate-etcd", path: ours, flag: engine }];
+    let path = told("--etcd").unwrap_or_else(|| "etcd".to_owned());
+    match Command::new(&path).arg("--version").output() {
+        Ok(version) => {
+            println!("{}", String::from_utf8_lossy(&version.stdout).lines().next().unwrap_or_default());
+            // Its usual quota would end the writes before the last key.
+            programs.push(Program {
+                name: "etcd",
+                path,
+                flag: format!("--quota-backend-bytes={}", 8_u64 << 30),
+            });
+        }
+        Err(error) if told("--etcd").is_some() => return Err(format!("{path}: {error}").into()),
+        Err(_) => println!("etcd is not installed: the comparison with it is skipped"),
+    }
+    Ok(programs)
+}
+
+/// Begins a table.
+fn heading(columns: &[&str]) {
+    println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
+}
+
+fn machine() -> Result<String, Failure> {
+    let processors = fs::read_to_string("/proc/cpuinfo")?;
+    let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let (cores, kernel) =
+        (thread::available_parallelism()?, fs::read_to_string("/proc/sys/kernel/osrelease")?);
+    Ok(format!("{cores} cores ({}), Linux {}", model.unwrap_or_default().1, kernel.trim()))
+}
+
+fn main() -> Result<(), Failure> {
+    if process::arguments().is_some() {
+        return runtime()?.block_on(ceiling::serve());
+    }
+    let (effort, only) = (Effort::read()?, told("--only"));
+    if only.as_ref().is_some_and(|only| !["requests", "watchers", "list"].contains(&only.as_str())) {
+        return Err("--only: write requests, watchers or list".into());
+    }
+    let is_chosen = |part: &str| only.as_ref().is_none_or(|only| only == part);
+    println!("{}", machine()?);
+    let programs = programs()?;
+    if is_chosen("requests") || is_chosen("watchers") {
+        let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
+        all.push(Servers::ceiling()?);
+        if is_chosen("requests") {
+            requests::measure(&all, &effort)?;
+        }
+        if is_chosen("watchers") {
+            watchers::measure(&all[..programs.len()], &effort)?;
+        }
+    }
+    if is_chosen("list") {
+        list::measure(&programs, &effort)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Puts and linearizable gets: each client asks again as soon as it is answered.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::client::{Client, VALUE, put_all};
+use crate::load::closed_loop;
+use crate::median::median;
+use crate::rounds::{Rounds, rate};
+use crate::servers::Servers;
+use crate::{Effort, Failure, heading, runtime};
+
+/// Requests are spread over so many keys.
+const KEYS: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Put,
+    Get,
+}
+
+/// What is measured of a server beside its rate, in each round.
+#[derive(Clone, Default)]
+struct Costs {
+    p99_ms: Vec<f64>,
+    worked_us: Vec<f64>,
+}
+
+fn key(turn: usize) -> String {
+    format!("key-{}", turn * 7919 % KEYS)
+}
+
+/// Prints the table. Ours come first, and the ceiling last.
+pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+    for servers in all {
+        let fill =
+            async { put_all(Client::many(&servers.leader().await?, 64).await?, KEYS, key, VALUE).await };
+        runtime()?.block_on(fill)?;
+    }
+    let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
+    let ratios: Vec<_> = names[1..].iter().map(|name| format!("relative to {name}")).collect();
+    let ratios: Vec<_> = ratios.iter().map(String::as_str).collect();
+    println!("\nPer second (p99 in ms; µs of processor time that all members take for one request):");
+    heading(&[&["requests", "clients"], &names[..], &ratios].concat());
+    for (request, name) in [(Request::Put, "puts"), (Request::Get, "linearizable gets")] {
+        for &clients in &effort.clients {
+            let mut costs = vec![Costs::default(); all.len()];
+            let rounds = Rounds::run(&names, effort.rounds, |it| {
+                let rate = runtime()?.block_on(ask(&all[it], request, clients, effort, &mut costs[it]))?;
+                all[it].settle(effort.settling_max).map(|()| rate)
+            })?;
+            print!("| {name} | {clients} |");
+            for (it, Costs { p99_ms, worked_us }) in costs.iter().enumerate() {
+                print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(worked_us));
+            }
+            (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
+            println!();
+        }
+    }
+    Ok(())
+}
+
+/// Returns the requests per second.
+async fn ask(
+    servers: &Servers,
+    request: Request,
+    clients: usize,
+    effort: &Effort,
+    costs: &mut Costs,
+) -> Result<f64, Failure> {
+    let url = servers.leader().await?;
+    let (connected, turns) = (Arc::new(Client::many(&url, clients).await?), Arc::new(AtomicUsize::new(0)));
+    let (before, asked) = (servers.worked()?, turns.clone());
+    let outcome = closed_loop(clients, effort.time, 1, move |client| {
+        let (connected, key) = (connected.clone(), key(turns.fetch_add(1, Relaxed)));
+        async move {
+            match request {
+                Request::Put => connected[client].put(key, VALUE).await.map(drop),
+                Request::Get if connected[client].range(key, "").await? == 1 => Ok(()),
+                Request::Get => Err("a key that was put is missing".into()),
+            }
+        }
+    });
+    let outcome = outcome.await?;
+    let worked = servers.worked()?.saturating_sub(before);
+    costs.worked_us.push(worked.as_secs_f64() * 1e6 / asked.load(Relaxed) as f64);
+    costs.p99_ms.push(outcome.latency.ms_at(0.99));
+    if request == Request::Put && !servers.is_ceiling() {
+        Client::connect(&url).await?.compact().await?;
+    }
+    Ok(outcome.per_second)
+}

@@ -1,0 +1,137 @@
+//! [`Servers`]: the processes that are measured.
+
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+use tests::ports::free_ports;
+use tokio::time::{sleep, timeout};
+
+use crate::Failure;
+use crate::client::Client;
+use crate::process::{Process, memory};
+
+/// How long members may take to elect a leader. The machine may be busy with other things.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The unit in which Linux tells the processor time of a process.
+const TICK: Duration = Duration::from_millis(10);
+/// Servers are idle if they take at most two ticks in this time.
+const IDLE: Duration = Duration::from_millis(250);
+
+/// A program that takes etcd's flags.
+pub struct Program {
+    pub name: &'static str,
+    pub path: String,
+    /// All else is as it comes.
+    pub flag: String,
+}
+
+/// Three members, or the one server of the ceiling. They end with this.
+pub struct Servers {
+    pub name: &'static str,
+    urls: Vec<String>,
+    members: Vec<Child>,
+    ceiling: Option<Process>,
+    folder: TempDir,
+}
+
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
+
+impl Servers {
+    pub fn cluster(program: &Program) -> Result<Self, Failure> {
+        let (urls, peers) = (free_ports::<3>().map(url), free_ports::<3>().map(url));
+        let (name, folder) = (program.name, TempDir::new()?);
+        let mut cluster = Self { name, urls: urls.to_vec(), members: Vec::new(), ceiling: None, folder };
+        for (id, (url, peer)) in urls.iter().zip(&peers).enumerate() {
+            let data = cluster.folder.path().join(format!("n{id}"));
+            let mut command = Command::new(&program.path);
+            command.args([&program.flag, "--name", &format!("n{id}"), "--data-dir"]).arg(&data);
+            command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+            command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
+            command.arg(format!("--initial-cluster=n0={},n1={},n2={}", peers[0], peers[1], peers[2]));
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(File::create(data.with_extension("log"))?);
+            cluster.members.push(command.spawn()?);
+        }
+        Ok(cluster)
+    }
+
+    pub fn ceiling() -> Result<Self, Failure> {
+        let mut process = Process::start([])?;
+        let (urls, folder) = (vec![url(process.answer()?.parse()?)], TempDir::new()?);
+        Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: Some(process), folder })
+    }
+
+    pub const fn is_ceiling(&self) -> bool {
+        self.ceiling.is_some()
+    }
+
+    /// Where clients connect: at the leader, or at the first member if the engine has none.
+    pub async fn leader(&self) -> Result<String, Failure> {
+        if self.is_ceiling() {
+            return Ok(self.urls[0].clone());
+        }
+        let begin = Instant::now();
+        for url in self.urls.iter().cycle().take_while(|_| begin.elapsed() < PATIENCE) {
+            let leads = timeout(Duration::from_secs(2), async { Client::connect(url).await?.leads().await });
+            if matches!(leads.await, Ok(Ok(true))) {
+                return Ok(url.clone());
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        let log = fs::read_to_string(self.folder.path().join("n0.log"))?;
+        Err(format!("no member of {} leads; the first one says:\n{log}", self.name).into())
+    }
+
+    fn processes(&self) -> impl Iterator<Item = u32> {
+        self.members.iter().map(Child::id).chain(self.ceiling.iter().map(Process::id))
+    }
+
+    /// The processor time that all of them have taken.
+    pub fn worked(&self) -> Result<Duration, Failure> {
+        let mut ticks = 0;
+        for process in self.processes() {
+            let status = fs::read_to_string(format!("/proc/{process}/stat"))?;
+            let (_, fields) = status.rsplit_once(") ").ok_or("the system tells no processor time")?;
+            // In the program, and in the system.
+            for field in fields.split(' ').skip(11).take(2) {
+                ticks += field.parse::<u32>()?;
+            }
+        }
+        Ok(TICK * ticks)
+    }
+
+    /// Waits until snapshots and compactions are done, so that they don't slow down the next measurement.
+    pub fn settle(&self, time_max: Duration) -> Result<(), Failure> {
+        let begin = Instant::now();
+        while begin.elapsed() < time_max {
+            let before = self.worked()?;
+            thread::sleep(IDLE);
+            if self.worked()? <= before + 2 * TICK {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The most that any member has of this kind of memory, in GB.
+    pub fn gigabytes(&self, kind: &str) -> Result<f64, Failure> {
+        let most =
+            self.processes().try_fold(0, |most, process| memory(process, kind).map(|own| own.max(most)));
+        Ok(most? as f64 / 1e9)
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for member in &mut self.members {
+            let _ = (member.kill(), member.wait());
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Events to many watchers of one prefix, from the first put until each watcher has seen the last one.
+
+use std::time::{Duration, Instant};
+
+use quorate_etcd::wire::watch_request::RequestUnion;
+use quorate_etcd::wire::{WatchCreateRequest, WatchRequest, WatchResponse};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Streaming;
+
+use crate::client::{Client, VALUE, put_all};
+use crate::median::median;
+use crate::rounds::{Rounds, rate};
+use crate::servers::Servers;
+use crate::{Effort, Failure, heading, runtime};
+
+/// So many watchers share a stream, which has a connection of its own.
+const WATCHERS_PER_STREAM: usize = 100;
+const WRITERS: usize = 16;
+/// A stream that is silent for so long has lost an event.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Prints the table. Ours come first.
+pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+    let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
+    let (events, mut worked_us) = ((effort.watchers * effort.puts) as f64, vec![Vec::new(); all.len()]);
+    let rounds = Rounds::run(&names, effort.rounds, |it| {
+        let before = all[it].worked()?;
+        let time = runtime()?.block_on(follow(&all[it], effort))?;
+        worked_us[it].push(all[it].worked()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
+        all[it].settle(effort.settling_max).map(|()| events / time.as_secs_f64())
+    })?;
+    println!("\nEvents per second (µs of processor time that all members take for one):");
+    heading(&[&["watchers"], &names[..], &["relative to etcd"][..all.len() - 1]].concat());
+    print!("| {} |", rate(effort.watchers as f64));
+    for (it, worked_us) in worked_us.iter().enumerate() {
+        print!(" {} ({:.2}) |", rate(rounds.median(it)), median(worked_us));
+    }
+    (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
+    println!();
+    Ok(())
+}
+
+async fn follow(servers: &Servers, effort: &Effort) -> Result<Duration, Failure> {
+    let (url, mut streams) = (servers.leader().await?, JoinSet::new());
+    let create = WatchCreateRequest {
+        key: "watched/".into(),
+        range_end: "watched0".into(),
+        ..WatchCreateRequest::default()
+    };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    for requests in vec![create; effort.watchers].chunks(WATCHERS_PER_STREAM) {
+        let mut answers = Client::connect(&url).await?.watch(requests.to_vec()).await?;
+        for _ in requests {
+            hear(&mut answers).await?;
+        }
+        streams.spawn(count(answers, requests.len() * effort.puts));
+    }
+    let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
+    put_all(writers, effort.puts, |turn| format!("watched/{turn}"), VALUE).await?;
+    streams.join_all().await.into_iter().collect::<Result<(), _>>()?;
+    Ok(begin.elapsed())
+}
+
+async fn count(mut answers: Streaming<WatchResponse>, mut left: usize) -> Result<(), Failure> {
+    while left > 0 {
+        left = left.checked_sub(hear(&mut answers).await?.events.len()).ok_or("an event came twice")?;
+    }
+    Ok(())
+}
+
+async fn hear(answers: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Failure> {
+    let answer = timeout(PATIENCE, answers.message()).await??.ok_or("a stream has ended")?;
+    if answer.canceled {
+        return Err(format!("a watcher was cancelled: {}", answer.cancel_reason).into());
+    }
+    Ok(answer)
+}
