@@ -1,6 +1,7 @@
 //! [`Hub`]: hands each change to the watches that it concerns, where commands are applied, and never waits for one.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::task::AtomicWaker;
@@ -38,8 +39,26 @@ pub(super) struct State {
     pub(super) compacted: Revision,
     pub(super) changes: History,
     interests: Interests,
-    inboxes: HashMap<WatchId, Arc<Inbox>>,
+    inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
     newest: WatchId,
+}
+
+/// Hashes the number of a watch, which is looked up for each of its changes. The hub chooses the numbers, so nobody can make them collide.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
+    }
+
+    fn write_u64(&mut self, id: u64) {
+        self.0 = (self.0 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 /// What waits for one watch. Locked only while the hub is, or for a moment by the watch itself.

@@ -50,18 +50,30 @@ impl Interests {
         }
     }
 
-    /// The watches that any of these changes concerns.
-    pub(super) fn of(&self, events: &[Event]) -> BTreeSet<WatchId> {
-        let mut found = BTreeSet::new();
+    /// The watches that any of these changes concerns, each once, in the order of their numbers.
+    pub(super) fn of(&self, events: &[Event]) -> Vec<WatchId> {
+        let (mut found, mut different) = (Vec::new(), 0);
         for key in events.iter().map(|event| &event.now.key[..]) {
             found.extend(self.keys.get(key).into_iter().flatten());
             for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
                 found.extend(self.prefixes.get(&key[..*length]).into_iter().flatten());
             }
             found.extend(self.others.iter().filter(|(_, range)| range.contains(key)).map(|(id, _)| id));
+            // Many changes may concern the same watches.
+            if found.len() > 2 * different {
+                different = sort_out(&mut found);
+            }
         }
+        sort_out(&mut found);
         found
     }
+}
+
+/// Leaves each watch once, and returns how many there are.
+fn sort_out(watches: &mut Vec<WatchId>) -> usize {
+    watches.sort_unstable();
+    watches.dedup();
+    watches.len()
 }
 
 fn is_prefix(range: &KeyRange) -> bool {
