@@ -1,7 +1,7 @@
 //! [`Shown`]: a key of the store, encoded as the message `KeyValue`.
 
 use coordination::KeyValue;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use prost::encoding::{WireType, encoded_len_varint, key_len};
 
 /// The fields of a key, by their numbers. The generated message would own key and value: to share them takes as long as to encode them, and
 /// memory the first time.
@@ -48,8 +48,8 @@ impl<'a> Shown<'a> {
             out.extend_from_slice(text);
         }
         for (field, number) in self.numbers() {
-            encode_key(*field, WireType::Varint, out);
-            encode_varint(*number, out);
+            push_key(*field, WireType::Varint, out);
+            push_number(*number, out);
         }
     }
 }
@@ -61,6 +61,19 @@ pub(crate) fn field_bytes(field: u32, bytes: usize) -> usize {
 
 /// Appends what comes before such a content.
 pub(crate) fn begin_field(field: u32, bytes: usize, out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(bytes as u64, out);
+    push_key(field, WireType::LengthDelimited, out);
+    push_number(bytes as u64, out);
+}
+
+fn push_key(field: u32, kind: WireType, out: &mut Vec<u8>) {
+    push_number(u64::from(field << 3 | kind as u32), out);
+}
+
+/// Seven bits in each byte. With prost's own, which writes to any buffer, numbers take as long as the values do.
+fn push_number(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
 }
