@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::member::{LOCAL, Member};
 
-/// Tokens end later by so much at most.
+/// Tokens end later by a tenth of their lifetime, and by so much at most.
 const TOKENS_EVERY: Duration = Duration::from_secs(30);
 
 /// Measures time for leases, as long as the node runs. The leader does it for all, and another member if it does not.
@@ -29,11 +29,11 @@ pub(crate) async fn keep_time_of_leases(member: Member) {
 
 /// Moves the log's time, by which tokens end, as long as the node runs.
 pub(crate) async fn keep_time_of_tokens(member: Member) {
-    let mut last = Instant::now();
+    let (mut last, every) = (Instant::now(), TOKENS_EVERY.min(member.token_lifetime() / 10));
     while member.status().borrow().stopped.is_none() {
         // Briefly: this task holds the node.
         sleep(Ticker::EVERY).await;
-        if last.elapsed() >= TOKENS_EVERY && leads(&member) && member.accounts().is_enabled() {
+        if last.elapsed() >= every && leads(&member) && member.accounts().is_enabled() {
             last = Instant::now();
             let _ = member.propose(Command::Tick).await;
         }
