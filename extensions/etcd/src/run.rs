@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join;
-use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
+use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, Secret, StartError, Tcp};
 use quorate_etcd::{Offer, Server, State, Tls};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,10 +40,14 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     }
     let origin = remembered(&settings)?;
     let peers = Tcp::listen(place(&settings.peer_address).await?).await.map_err(|error| sentence(&error))?;
+    let secret = peer_secret(&settings, peers.local_addr()).map_err(|error| sentence(&error))?;
+    let transport = peers.with_peers(origin.id, &origin.members);
+    let transport = secret.into_iter().fold(transport, Tcp::with_secret);
     let state = State::default();
     let watches = state.watches();
-    let node = assemble(&settings, &origin, state, peers).map_err(|error| sentence(&error))?;
-    let server = Server::with_config(node.clone(), watches, &settings.server);
+    let node = assemble(&settings, &origin, state, transport).map_err(|error| sentence(&error))?;
+    let server =
+        Server::with_config(node.clone(), watches, &settings.server).map_err(|error| sentence(&error))?;
     settings.retention.into_iter().for_each(|retention| server.retain(retention));
 
     let serve = async {
@@ -83,6 +87,23 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     // Clients are served until they have their answers.
     join(node.shutdown(), serve).await;
     Ok(())
+}
+
+/// The secret of the members. Without one, whoever reaches their port can pose as a member, and needs neither a user nor a certificate.
+fn peer_secret(settings: &Settings, listens_at: SocketAddr) -> Result<Option<Secret>, String> {
+    if let Some(file) = &settings.peer_secret {
+        return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
+    }
+    if !listens_at.ip().is_loopback() {
+        let open = format!(
+            "whoever reaches {listens_at} can change all data: give --peer-secret-file to all members"
+        );
+        if settings.tls.as_ref().is_some_and(|files| files.authority.is_some()) {
+            return Err(format!("clients need a certificate, but {open}"));
+        }
+        tracing::warn!("{open}");
+    }
+    Ok(None)
 }
 
 async fn listen(address: &str) -> Result<TcpListener, String> {
@@ -132,17 +153,40 @@ fn assemble(
     settings: &Settings,
     origin: &Origin,
     state: State,
-    listener: quorate::TcpListener,
+    transport: Tcp,
 ) -> Result<Node<State>, StartError> {
     let members = origin.members.iter().map(|(id, _)| *id);
     let builder = Node::builder(origin.cluster.clone(), origin.id, members, state)
         .config(settings.timing.clone())
         .storage(FileLog::open(settings.data.join("log"))?)
-        .transport(listener.with_peers(origin.id, &origin.members));
+        .transport(transport);
     let builder = if origin.joins { builder.join() } else { builder };
     match settings.engine {
         EngineChoice::Raft => builder.engine::<Raft>().start(),
         EngineChoice::MultiPaxos => builder.engine::<MultiPaxos>().start(),
         EngineChoice::Paxos => builder.engine::<Paxos>().start(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flags::Asked;
+
+    #[test]
+    fn the_port_of_members_is_not_left_open_beside_a_closed_one_for_clients() {
+        let secret = |flags: &str, at: &str| {
+            let Ok(Asked::Member(flags)) =
+                Asked::read(flags.split(' ').map(str::to_owned), std::iter::empty())
+            else {
+                panic!("{flags}")
+            };
+            peer_secret(&Settings::of(&flags).unwrap(), at.parse().unwrap()).map(|secret| secret.is_some())
+        };
+        let closed = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
+        assert!(secret(closed, "0.0.0.0:2380").unwrap_err().contains("give --peer-secret-file"));
+        assert_eq!(secret(closed, "127.0.0.1:2380"), Ok(false));
+        assert_eq!(secret("--name=a", "0.0.0.0:2380"), Ok(false));
+        assert!(secret("--peer-secret-file=/nowhere", "0.0.0.0:2380").unwrap_err().contains("/nowhere"));
     }
 }

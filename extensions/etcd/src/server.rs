@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::{OptionError, options};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -13,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use quorate::{Node, NodeConfig};
+use quorate::Node;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -66,27 +67,18 @@ pub struct Server {
     connections_max: usize,
 }
 
-/// Options of a [`Server`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ServerConfig {
-    /// The node's `election_timeout_min`. After three times as long without a leader, the watches of clients that need one end.
-    pub election_timeout: Duration,
-    /// How long a client stays logged in.
-    pub token_lifetime: Duration,
-    /// How hard passwords are to guess from their hashes: each step takes twice as long. 4 to 31.
-    pub bcrypt_cost: u32,
-    /// Connections of one port; further clients wait until one ends. Each takes a file, and the log needs some, too.
-    pub connections_max: usize,
-}
-
-impl Default for ServerConfig {
-    fn default() -> Self {
-        Self {
-            election_timeout: NodeConfig::default().election_timeout_min,
-            token_lifetime: Duration::from_secs(24 * 3600),
-            bcrypt_cost: 10,
-            connections_max: 65_536,
-        }
+options! {
+    /// Options of a [`Server`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ServerConfig {
+        /// The node's `election_timeout_min`. After three times as long without a leader, the watches of clients that need one end.
+        election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
+        /// How long a client stays logged in.
+        token_lifetime: Duration = [1 days] in [1 s ..= 1_000_000 days],
+        /// How hard passwords are to guess from their hashes: each step takes twice as long.
+        bcrypt_cost: u32 = [10] in [4 ..= 31],
+        /// Connections of one port; further clients wait until one ends. Each takes a file, and the log needs some, too.
+        connections_max: usize = [65_536] in [1 ..],
     }
 }
 
@@ -105,14 +97,25 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(node: Node<State>, watches: Feeds) -> Self {
-        Self::with_config(node, watches, &ServerConfig::default())
+        Self::start(node, watches, &ServerConfig::default())
     }
 
     /// Like [`new`](Self::new), with options.
     ///
+    /// # Errors
+    /// [`OptionError`] names an option that is outside of its range.
+    ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub fn with_config(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
+    pub fn with_config(
+        node: Node<State>,
+        watches: Feeds,
+        config: &ServerConfig,
+    ) -> Result<Self, OptionError> {
+        config.check().map(|()| Self::start(node, watches, config))
+    }
+
+    fn start(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
         let member = Member::new(node, watches, config);
         tokio::spawn(keep_time_of_leases(member.clone()));
         tokio::spawn(keep_time_of_tokens(member.clone()));

@@ -27,7 +27,7 @@ async fn serve_with(config: &ServerConfig, offer: Offer, tls: Option<Tls>) -> (N
     let node: Node<State> =
         node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
     node.wait_for_leader().await.unwrap();
-    let server = Server::with_config(node.clone(), watches, config);
+    let server = Server::with_config(node.clone(), watches, config).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { server.accept_for(listener, offer, tls).await });
@@ -68,7 +68,7 @@ async fn probes_and_dashboards_find_what_etcd_shows() {
 
 #[tokio::test]
 async fn a_client_beyond_the_limit_waits_until_another_one_leaves() {
-    let config = ServerConfig { connections_max: 1, ..ServerConfig::default() };
+    let config = ServerConfig::default().connections_max(1);
     let (_node, address) = serve_with(&config, Offer::Everything, None).await;
     let first = TcpStream::connect(address).await.unwrap();
     let mut second = pin!(get(address, "/livez"));
@@ -192,4 +192,12 @@ async fn an_encrypted_port_admits_clients_with_the_right_certificate() {
     };
     assert!(connect(Some(&own)).await.unwrap().contains("true"));
     connect(None).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn an_option_outside_of_its_range_is_refused() {
+    let [node] = quorate::local::cluster(State::default).unwrap();
+    let config = ServerConfig::default().bcrypt_cost(99);
+    let refusal = Server::with_config(node, State::default().watches(), &config).err().unwrap().to_string();
+    assert!(["bcrypt_cost", "99", "31"].iter().all(|part| refusal.contains(part)), "{refusal}");
 }

@@ -38,8 +38,8 @@ async fn first_of(members: u64) -> (Node<State>, Channel) {
         node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let config = ServerConfig { bcrypt_cost: 4, ..ServerConfig::default() };
-    let server = Server::with_config(node.clone(), watches, &config);
+    let config = ServerConfig::default().bcrypt_cost(4);
+    let server = Server::with_config(node.clone(), watches, &config).unwrap();
     tokio::spawn(async move { server.accept(listener).await });
     (node, Endpoint::from_shared(url).unwrap().connect().await.unwrap())
 }

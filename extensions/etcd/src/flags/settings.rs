@@ -28,6 +28,8 @@ pub struct Settings {
     pub tls: Option<TlsFiles>,
     /// Where it accepts the other members.
     pub peer_address: String,
+    /// The file with the secret that they share.
+    pub peer_secret: Option<PathBuf>,
     pub origin: Origin,
     pub timing: NodeConfig,
     pub server: ServerConfig,
@@ -119,6 +121,7 @@ impl Settings {
             tls: tls(flags, ports.iter().any(|port| port.is_encrypted))?,
             ports,
             peer_address: address(peer_listener).to_owned(),
+            peer_secret: given("peer-secret-file").map(PathBuf::from),
             origin: origin(flags, &name, &peer_urls)?,
             server: server(flags, &timing)?,
             timing,
@@ -213,13 +216,14 @@ fn server(flags: &Flags, timing: &NodeConfig) -> Result<ServerConfig, String> {
     let seconds = lifetime.parse::<u64>().ok().filter(|seconds| *seconds > 0);
     let seconds = seconds.ok_or_else(|| format!("--auth-token-ttl={lifetime}: write a number of seconds"))?;
     let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
-    Ok(ServerConfig {
-        election_timeout: timing.election_timeout_min,
-        token_lifetime: Duration::from_secs(seconds),
-        bcrypt_cost: bcrypt_cost
-            .ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
-        ..ServerConfig::default()
-    })
+    let config = ServerConfig::default()
+        .election_timeout(timing.election_timeout_min)
+        .token_lifetime(Duration::from_secs(seconds))
+        .bcrypt_cost(
+            bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
+        );
+    config.check().map_err(|error| format!("--auth-token-ttl={lifetime}: {error}"))?;
+    Ok(config)
 }
 
 fn retention(flags: &Flags) -> Result<Option<Retention>, String> {

@@ -44,7 +44,7 @@ const fn refused_switch(name: &'static str, remedy: &'static str) -> Entry {
 
 const NO_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
 const NO_PEER_TLS: &str =
-    "members don't encrypt what they tell each other; leave it out, and let only them reach the port";
+    "members don't encrypt what they tell each other; leave it out, and give --peer-secret-file";
 const TLS_1_3: &str = "clients speak TLS 1.3";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
 const ALWAYS: &str = "it is always so";
@@ -61,6 +61,7 @@ pub(super) const TABLE: &[Entry] = &[
     used("advertise-client-urls", "", "where clients reach it; as --listen-client-urls unless given"),
     used("listen-peer-urls", "http://localhost:2380", "where it accepts the other members"),
     used("initial-advertise-peer-urls", "", "where the others reach it; as --listen-peer-urls unless given"),
+    used("peer-secret-file", "", "a secret that all members have; no other machine can pose as one"),
     used("initial-cluster", "", "all first members, as NAME=URL,NAME=URL; itself alone unless given"),
     used(
         "initial-cluster-state",

@@ -48,8 +48,8 @@ async fn ours() -> String {
     node.wait_for_leader().await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let config = ServerConfig { bcrypt_cost: 4, ..ServerConfig::default() };
-    let server = Server::with_config(node, watches, &config);
+    let config = ServerConfig::default().bcrypt_cost(4);
+    let server = Server::with_config(node, watches, &config).unwrap();
     tokio::spawn(async move { server.accept(listener).await });
     format!("http://{address}")
 }

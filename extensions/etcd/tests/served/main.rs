@@ -60,6 +60,19 @@ async fn no_write_and_no_event_is_lost_when_members_fail_on_multi_paxos() {
 }
 
 #[tokio::test]
+async fn a_member_with_another_secret_is_kept_out() {
+    let mut cluster = Cluster::start("raft").await;
+    cluster.kill(3);
+    cluster.secret = "what a stranger guesses that the secret is";
+    cluster.spawn(3, "new");
+    cluster.value(1, "none".to_owned()).await;
+    for _ in 0..20 {
+        assert!(cluster.metrics(3).await.contains("\netcd_server_has_leader 0\n"));
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test]
 async fn metrics_are_shown_before_there_is_a_majority() {
     let mut cluster = Cluster::before_its_start("raft");
     cluster.spawn(1, "new");

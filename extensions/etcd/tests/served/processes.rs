@@ -31,6 +31,8 @@ pub(crate) struct Cluster {
     members: HashMap<usize, Child>,
     /// What it shows with each call.
     pub(crate) token: Option<String>,
+    /// What the members that are started next share.
+    pub(crate) secret: &'static str,
 }
 
 impl Cluster {
@@ -53,6 +55,7 @@ impl Cluster {
             metrics_ports: free_ports(),
             members: HashMap::new(),
             token: None,
+            secret: "a secret that all members of the test share",
         }
     }
 
@@ -75,6 +78,9 @@ impl Cluster {
         command.arg(format!("--listen-peer-urls={}", self.peer_url(id)));
         command.arg(format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")));
         command.arg(format!("--initial-cluster-state={state}"));
+        let secret = self.folder.path().join(format!("n{id}.secret"));
+        std::fs::write(&secret, self.secret).unwrap();
+        command.arg("--peer-secret-file").arg(secret);
         let child = command.stdin(Stdio::null()).spawn().unwrap();
         self.members.insert(id, child);
     }
