@@ -26,7 +26,7 @@ fn main() -> Result<(), Failure> {
     let (only, rounds) = (number("--machines", 0)? as usize, number("--rounds", 5)?);
     println!("Seconds after the last start, and after the kill: median (longest) of {rounds} rounds\n");
     println!(
-        "| machines | each has found all | each has a place | each has read | one suspects | all suspect |"
+        "| machines | each has found all | each is a member | each has answered a read | the first suspects | all suspect |"
     );
     println!("|---|---|---|---|---|---|");
     for machines in if only == 0 { vec![3, 5, 50] } else { vec![only] } {
