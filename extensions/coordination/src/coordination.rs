@@ -1,5 +1,6 @@
 //! [`Coordination`]: the store of a running node, as services use it.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +68,15 @@ impl Coordination {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let node = node.of_any_engine();
         let (clocks, history) = (keep_time(node.clone()), keep_history(node.clone(), HISTORY_KEPT));
-        let upkeep = runtime.spawn(join(clocks, history).map(drop));
+        let noted = node.clone();
+        let upkeep = runtime.spawn(async move {
+            if AssertUnwindSafe(join(clocks, history)).catch_unwind().await.is_err() {
+                noted.note(
+                    "a task of the coordination store has panicked: this node lets no time pass for leases"
+                        .to_owned(),
+                );
+            }
+        });
         Ok(Self { shared: Arc::new(Shared { node, runtime, upkeep }) })
     }
 

@@ -12,7 +12,7 @@ use crate::driver::Command;
 use crate::error::DiscoveryError;
 
 /// The name of a seed is resolved again after so long.
-const RESOLVE_EVERY: Duration = Duration::from_secs(2);
+const RESOLVE_EVERY: Duration = Duration::from_secs(1);
 /// A machine that must find out its own address waits so long for a name to be known.
 const NAMES_MAX: Duration = Duration::from_secs(60);
 const NAMES_PAUSE: Duration = Duration::from_millis(200);
@@ -45,7 +45,13 @@ pub(crate) async fn reached_at(
     let deadline = Instant::now() + NAMES_MAX;
     loop {
         let endpoint = match &advertised {
-            Some(address) => resolve(address, local).await.first().copied(),
+            Some(address) => match resolve(address, local).await.first().copied() {
+                // On Debian, a machine's own name stands for a loopback address, but only on that machine.
+                Some(named) if named.ip().is_loopback() && !local.ip().is_loopback() => {
+                    ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, named.port()))
+                }
+                named => named,
+            },
             None if !local.ip().is_unspecified() => Some(local),
             None => ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, local.port())),
         };
@@ -55,10 +61,12 @@ pub(crate) async fn reached_at(
         if Instant::now() > deadline {
             return Err(DiscoveryError(match advertised {
                 Some(address) => {
-                    format!("the name in {address} is unknown; advertise an address that is known")
+                    format!(
+                        "the name in {address}, or that of a seed, is unknown; advertise an address that is known"
+                    )
                 }
                 None => format!(
-                    "cannot tell at which address the others reach this machine, because it has no route to any seed ({}); correct the \
+                    "cannot tell at which address the others reach this machine, because it has no route to the seeds ({}); correct the \
                      seeds, or advertise an address",
                     seeds.join(", ")
                 ),
@@ -70,15 +78,21 @@ pub(crate) async fn reached_at(
 
 /// The address of this machine on the way to a seed. Nothing is sent.
 async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
-    let mut found = Vec::new();
+    let (mut found, mut are_all_known) = (Vec::new(), true);
     for seed in seeds {
-        for seed in resolve(seed, local).await {
+        let addresses = resolve(seed, local).await;
+        are_all_known &= !addresses.is_empty();
+        for seed in addresses {
             let socket = UdpSocket::bind((local.ip(), 0)).await.ok()?;
             found.extend(socket.connect(seed).await.and_then(|()| socket.local_addr()).map(|own| own.ip()));
         }
     }
-    // A machine's own name may stand for a loopback address, at which no other machine reaches it.
-    found.into_iter().map(|ip| ip.to_canonical()).min_by_key(IpAddr::is_loopback)
+    // A machine's own name may stand for a loopback address, at which no other machine reaches it. It may be the only name known yet.
+    found
+        .into_iter()
+        .map(|ip| ip.to_canonical())
+        .min_by_key(IpAddr::is_loopback)
+        .filter(|ip| !ip.is_loopback() || are_all_known)
 }
 
 /// The addresses behind `host:port` that a socket at `local` can send to. A name may stand for one machine in both families, which must not
@@ -110,7 +124,7 @@ pub(crate) async fn follow_seed(
                 return;
             }
         }
-        sleep(if known.is_empty() { RESOLVE_EVERY / 4 } else { RESOLVE_EVERY }).await;
+        sleep(if known.is_empty() { RESOLVE_EVERY / 2 } else { RESOLVE_EVERY }).await;
     }
 }
 
@@ -123,6 +137,13 @@ mod tests {
         assert_eq!(seeds([" b:7000, a:7000,", "tcp://a:7000"]).unwrap(), ["a:7000", "b:7000"]);
         assert!(seeds([" "]).unwrap_err().to_string().contains("no seeds"));
         assert!(seeds(["10.0.0.1"]).unwrap_err().to_string().contains("port"));
+    }
+
+    #[tokio::test]
+    async fn loopback_is_no_answer_while_a_seed_is_unknown() {
+        // The second one is of the other family, so it is as good as unknown.
+        let seeds = ["127.0.0.1:7000", "[::1]:7000"].map(str::to_owned);
+        assert_eq!(ip_towards(&seeds, ([0; 4], 7001).into()).await, None);
     }
 
     #[tokio::test]

@@ -20,9 +20,11 @@ use crate::seeds::Seeds;
 use crate::state_file::State;
 use crate::version_vector::Version;
 
-/// How often a machine without a place greets the seeds that have not answered, and one that has a place.
+/// How often a machine greets the seeds that have not answered.
 const HELLO_EVERY: Duration = Duration::from_millis(300);
-const HELLO_RARELY: Duration = Duration::from_secs(2);
+/// The machines at the seeds may have lost their data, while the cluster lives on elsewhere. Before a new one begins, its members have so
+/// long to resolve the seeds' names and greet them.
+const LISTEN_FOR: Duration = Duration::from_millis(2500);
 /// How often it asks for the cluster, and to be added.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How often it looks whether a cluster can be bootstrapped.
@@ -37,6 +39,8 @@ pub(crate) struct Agent {
     presence: Presence,
     /// The node that was last said to lead, until it is asked.
     leader: Option<NodeId>,
+    /// Since when machines have answered at a majority of the seeds.
+    seeded_at: Option<Duration>,
     hello_at: Duration,
     ask_at: Duration,
     look_at: Duration,
@@ -83,6 +87,7 @@ impl Agent {
             seeds,
             presence: Presence::Member,
             leader: None,
+            seeded_at: None,
             hello_at: Duration::ZERO,
             ask_at: Duration::ZERO,
             look_at: Duration::ZERO,
@@ -135,6 +140,9 @@ impl Agent {
     }
 
     pub(crate) fn answer(&mut self, to: SocketAddr, machine: MachineId, outcome: JoinOutcome) {
+        if let JoinOutcome::Added { node, .. } = outcome {
+            self.state.last_node = self.state.last_node.max(node);
+        }
         self.outbox.push((to, Datagram::Joined { machine, outcome }));
     }
 
@@ -156,7 +164,7 @@ impl Agent {
     pub(crate) fn advance(&mut self, now: Duration) {
         self.gossip.advance(now);
         if now >= self.hello_at {
-            self.hello_at = now + if self.seeks_place() { HELLO_EVERY } else { HELLO_RARELY };
+            self.hello_at = now + HELLO_EVERY;
             let machines = self.gossip.machines();
             self.greet_seeds(&machines);
             self.remember_peers(&machines);
@@ -196,8 +204,9 @@ impl Agent {
                 return self.send(vec![(to.id, Message::Ask)], None);
             }
             let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
-            self.outbox
-                .push((to.endpoint, Datagram::Join(JoinRequest { machine, node: self.node(), address })));
+            let request =
+                JoinRequest { machine, node: self.node(), address, last_node: self.state.last_node };
+            self.outbox.push((to.endpoint, Datagram::Join(request)));
         }
     }
 
@@ -209,8 +218,12 @@ impl Agent {
         };
         let view = View { candidates: living.iter().map(candidate).collect(), seeds: self.seeds.clone() };
         self.waits_for = view.lacks(self.expected);
-        let outbox = self.bootstrap.tick(now, &view, self.rng.random());
-        self.send(outbox, None);
+        let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
+        self.seeded_at = (covered * 2 > seeds).then(|| self.seeded_at.unwrap_or(now));
+        if self.seeded_at.is_some_and(|since| now >= since + LISTEN_FOR) {
+            let outbox = self.bootstrap.tick(now, &view, self.rng.random());
+            self.send(outbox, None);
+        }
     }
 
     /// Takes over the vote and the decision, and sends these messages. A machine that has just `asked` is answered where it asked from.
@@ -245,6 +258,7 @@ impl Agent {
         let mut peers = BTreeMap::from_iter(std::mem::take(&mut self.state.peers));
         for machine in machines.iter().filter(|machine| machine.cluster == Some(cluster)) {
             let Some(NodeId(node)) = machine.node else { continue };
+            self.state.last_node = self.state.last_node.max(node);
             if machine.is_alive() {
                 peers.retain(|_, address| *address != machine.address);
                 peers.insert(node, machine.address.clone());
@@ -274,7 +288,10 @@ impl Agent {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
                 self.send(outbox, Some((machine, from)));
             }
-            Datagram::Join(request) => self.requests.push((from, request)),
+            Datagram::Join(request) => {
+                let last_node = request.last_node.max(self.state.last_node);
+                self.requests.push((from, JoinRequest { last_node, ..request }));
+            }
             Datagram::Joined { outcome, .. } => match outcome {
                 JoinOutcome::Added { node, peers } if !self.has_place() && self.state.initial.is_some() => {
                     (self.state.node, self.state.peers) = (Some(node), peers);

@@ -64,7 +64,7 @@ pub(crate) struct View {
     pub(crate) seeds: Seeds,
 }
 
-/// Unanswered messages are sent again after so long, and a ballot is given up after [`BALLOT_MAX`].
+/// Unanswered messages are sent again after so long, and the first ballot is given up after [`BALLOT_MAX`].
 const RESEND_EVERY: Duration = Duration::from_millis(100);
 const BALLOT_MAX: Duration = Duration::from_secs(5);
 /// The longest pause after another machine has proposed at a higher ballot.
@@ -80,6 +80,8 @@ pub(crate) struct Bootstrap {
     proposal: Option<Proposal>,
     /// Another machine has proposed at a higher ballot.
     is_preempted: bool,
+    /// How long a ballot may take. It doubles with each that took longer, because disks may be slow.
+    patience: Duration,
     /// No proposal begins before.
     pause: Duration,
     decided: Option<InitialMembers>,
@@ -114,6 +116,7 @@ impl Bootstrap {
             vote,
             proposal: None,
             is_preempted: false,
+            patience: BALLOT_MAX,
             pause: Duration::ZERO,
             decided,
         }
@@ -138,7 +141,7 @@ impl Bootstrap {
         let is_oldest = oldest.is_some_and(|oldest| oldest.machine == self.me);
         match &mut self.proposal {
             _ if self.decided.is_some() => Vec::new(),
-            Some(proposal) if now < proposal.begun + BALLOT_MAX => {
+            Some(proposal) if now < proposal.begun + self.patience => {
                 if now < proposal.resend {
                     return Vec::new();
                 }
@@ -151,6 +154,9 @@ impl Bootstrap {
     }
 
     fn propose(&mut self, now: Duration, view: View, draw: u64) -> Outbox {
+        if self.proposal.is_some() {
+            self.patience = (self.patience * 2).min(BALLOT_MAX * 16);
+        }
         let ballot = Ballot { round: self.vote.promised.round.saturating_add(1), machine: self.me };
         self.vote.promised = ballot;
         let proposal = Proposal {

@@ -8,9 +8,10 @@ use credentials::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::bootstrap;
-use crate::gossip::{Peer, Rumour};
+use crate::gossip::Rumour;
 use crate::machine::MachineId;
 use crate::records::Record;
+use crate::swim::Peer;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Datagram {
@@ -48,6 +49,8 @@ pub(crate) struct JoinRequest {
     /// The node whose data it has, if it was a member before. Otherwise the leader chooses one.
     pub(crate) node: Option<u64>,
     pub(crate) address: String,
+    /// A new node gets a higher id than this: the highest that the machine which asks, or the one which is asked, has heard of.
+    pub(crate) last_node: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

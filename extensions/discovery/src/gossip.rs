@@ -8,53 +8,17 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{
-    AccumulatingRuntime, Config, Foca, NoCustomBroadcast, PeriodicParams, PostcardCodec, State, Timer,
-};
+use foca::{AccumulatingRuntime, Foca, PostcardCodec, State, Timer};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Machine, MachineId};
 use crate::records::{MACHINES_MAX, Record, Records};
+use crate::swim::{Peer, SILENT_MAX, Swim, config};
 use crate::version_vector::VersionVector;
-
-/// A machine as SWIM knows it.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(crate) struct Peer {
-    machine: MachineId,
-    /// Counts its starts, and how often others took it for dead.
-    incarnation: (u64, u32),
-    endpoint: SocketAddr,
-}
-
-impl Peer {
-    /// A machine as it was at its start.
-    const fn of(record: &Record) -> Self {
-        Self { machine: record.machine, incarnation: (record.version.start, 0), endpoint: record.endpoint }
-    }
-}
-
-impl foca::Identity for Peer {
-    type Addr = MachineId;
-
-    /// A machine that was taken for dead comes back at once.
-    fn renew(&self) -> Option<Self> {
-        let (start, returns) = self.incarnation;
-        Some(Self { incarnation: (start, returns.wrapping_add(1)), ..self.clone() })
-    }
-
-    fn addr(&self) -> MachineId {
-        self.machine
-    }
-
-    fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.incarnation > adversary.incarnation
-    }
-}
 
 /// What machines gossip.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,11 +37,6 @@ pub(crate) enum Rumour {
     TakenForDead(Peer),
 }
 
-/// How often a machine asks another one whether it lives, and how long it waits for a direct answer.
-const PROBE_EVERY: Duration = Duration::from_millis(200);
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
-/// A machine that has not answered a probe has so long to refute the suspicion.
-const SILENT_MAX: Duration = Duration::from_millis(1800);
 /// How often a machine compares what it knows with another one.
 const EXCHANGE_EVERY: Duration = Duration::from_millis(200);
 /// Records that travel in one datagram, and in one exchange. The others follow with the next one.
@@ -89,11 +48,9 @@ const ANNOUNCED_MAX: usize = 3;
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
 /// A machine that has been silent for so long is forgotten.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
-/// Fits into a packet of any network.
-const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
 
 pub(crate) struct Gossip {
-    swim: Foca<Peer, PostcardCodec, StdRng, NoCustomBroadcast>,
+    swim: Swim,
     timers: BTreeMap<(Duration, u64), Timer<Peer>>,
     timers_set: u64,
     me: Record,
@@ -102,31 +59,12 @@ pub(crate) struct Gossip {
     silent: BTreeMap<MachineId, Duration>,
     /// It has logged that another process runs with its data.
     has_twin: bool,
+    /// It has logged that another cluster has its name.
+    has_met_other_cluster: bool,
     exchange: Duration,
     rng: StdRng,
     now: Duration,
     outbox: Vec<(SocketAddr, Rumour)>,
-}
-
-fn periodically(frequency: Duration, members: usize) -> Option<PeriodicParams> {
-    NonZeroUsize::new(members).map(|num_members| PeriodicParams { frequency, num_members })
-}
-
-fn config() -> Config {
-    Config {
-        probe_period: PROBE_EVERY,
-        probe_rtt: ROUND_TRIP_MAX,
-        num_indirect_probes: NonZeroUsize::MIN.saturating_add(2),
-        max_transmissions: NonZeroU8::MIN.saturating_add(11),
-        suspect_to_down_after: SILENT_MAX,
-        max_packet_size: SWIM_BYTES_MAX,
-        // It would also tell members that have refuted the suspicion. `TakenForDead` does not.
-        notify_down_members: false,
-        periodic_announce: periodically(Duration::from_secs(5), 1),
-        periodic_announce_to_down_members: periodically(Duration::from_secs(2), 2),
-        periodic_gossip: periodically(Duration::from_millis(200), 3),
-        ..Config::simple()
-    }
 }
 
 impl Gossip {
@@ -143,6 +81,7 @@ impl Gossip {
             records,
             silent: BTreeMap::new(),
             has_twin: false,
+            has_met_other_cluster: false,
             exchange: Duration::ZERO,
             rng,
             now: Duration::ZERO,
@@ -298,6 +237,12 @@ impl Gossip {
                     );
                 }
             } else {
+                if self.is_foreign(&record) && !std::mem::replace(&mut self.has_met_other_cluster, true) {
+                    tracing::error!(
+                        "the machine at {} belongs to a second cluster of this name: stop the machines of the newer one, and remove their data",
+                        record.address
+                    );
+                }
                 let machine = record.machine;
                 let is_unmet = self.records.get(machine).is_none() && !self.lives(machine);
                 if self.records.take(record) && is_unmet {
@@ -305,6 +250,10 @@ impl Gossip {
                 }
             }
         }
+    }
+
+    fn is_foreign(&self, record: &Record) -> bool {
+        record.cluster.zip(self.me.cluster).is_some_and(|(theirs, ours)| theirs != ours)
     }
 
     fn fell_silent(&mut self, machine: MachineId, since: Duration) {
@@ -317,10 +266,7 @@ impl Gossip {
     /// Calls SWIM, and keeps what it wants to have done.
     fn of_swim(
         &mut self,
-        call: impl FnOnce(
-            &mut Foca<Peer, PostcardCodec, StdRng, NoCustomBroadcast>,
-            &mut AccumulatingRuntime<Peer>,
-        ) -> Result<(), foca::Error>,
+        call: impl FnOnce(&mut Swim, &mut AccumulatingRuntime<Peer>) -> Result<(), foca::Error>,
     ) {
         let mut runtime = AccumulatingRuntime::new();
         if let Err(error) = call(&mut self.swim, &mut runtime) {
@@ -381,7 +327,7 @@ impl Gossip {
         silent.filter(|record| self.suspicion(record).is_some()).map(|record| record.machine)
     }
 
-    /// All machines that were heard of, this one included.
+    /// All machines that were heard of, this one included, but for those of another cluster.
     pub(crate) fn machines(&self) -> Vec<Machine> {
         let machine = |record: &Record| Machine {
             id: record.machine,
@@ -393,6 +339,6 @@ impl Gossip {
             started_at: record.started_at,
             cluster: record.cluster,
         };
-        self.records.iter().map(machine).collect()
+        self.records.iter().filter(|record| !self.is_foreign(record)).map(machine).collect()
     }
 }

@@ -49,6 +49,7 @@ mod machine;
 mod records;
 mod seeds;
 mod state_file;
+mod swim;
 mod version_vector;
 
 pub use assignment::Assignment;

@@ -21,6 +21,8 @@ pub(crate) struct State {
     pub(crate) initial: Option<InitialMembers>,
     /// The node as which the cluster has added it, if it is no initial member.
     pub(crate) node: Option<u64>,
+    /// The highest node that this machine has heard of, also if that was removed since.
+    pub(crate) last_node: u64,
     /// Where the members were when this machine last heard of them.
     pub(crate) peers: Vec<(u64, String)>,
 }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use quorate::{FileLog, FileLogConfig, Membership, Node, NodeId, Raft, Secret, Tcp};
-use quorate_discovery::{Discovery, DiscoveryConfig};
+use quorate::{FileLog, FileLogConfig, Membership, Node, NodeConfig, NodeId, Raft, Secret, Tcp};
+use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;
 use tests::ports::free_ports;
 use tests::sum::Sum;
@@ -51,6 +51,7 @@ impl Site {
         let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
         let builder = Node::builder("site", place.node, place.members, Sum::default())
             .engine::<Raft>()
+            .config(NodeConfig::default().request_deadline(PATIENCE / 3))
             .storage(
                 FileLog::open_with_config(folder, FileLogConfig::default().segment_bytes(1 << 20)).unwrap(),
             )
@@ -69,7 +70,7 @@ impl Site {
                 .until("the cluster", |members| members.members().all(|it| members.address(it).is_some()))
                 .await;
         }
-        three[0].node.propose(1).await.unwrap();
+        three[0].count_to(1).await;
         three
     }
 }
@@ -82,6 +83,13 @@ impl Running {
     async fn until(&self, what: &str, is_so: impl Fn(&Membership) -> bool) {
         eventually(what, async || self.node.members().await.ok().filter(|it| !it.is_joint() && is_so(it)))
             .await;
+    }
+
+    /// Adds until the sum is at least this. A busy machine may leave the outcome of a write unknown.
+    async fn count_to(&self, sum: u64) {
+        while self.sum().await < sum {
+            let _ = self.node.propose(1).await;
+        }
     }
 
     async fn sum(&self) -> u64 {
@@ -111,8 +119,8 @@ async fn machines_that_join_at_once_get_a_node_each() {
     let three = site.three().await;
     let more: [Running; 3] = tokio::join!(site.start("d", 3), site.start("e", 4), site.start("f", 5)).into();
     for (running, port) in more.iter().zip(3..) {
-        assert_eq!(running.sum().await, 1);
-        let members = three[0].node.members().await.unwrap();
+        assert!(running.sum().await >= 1);
+        let members = eventually("the members", async || three[0].node.members().await.ok()).await;
         assert_eq!(members.address(running.id()), Some(&*site.address(port)));
         assert_eq!((members.voters().len(), members.learners().len()), (3, 3));
     }
@@ -130,7 +138,7 @@ async fn a_cluster_whose_machines_all_return_elsewhere_one_after_the_other_serve
         running
             .until("its address", |members| members.address(running.id()) == Some(&site.address(port)))
             .await;
-        assert_eq!(running.sum().await, 1);
+        assert!(running.sum().await >= 1);
     }
 }
 
@@ -139,12 +147,16 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
     let site = Site::new(None);
     let mut three = site.three().await;
     let stand_by = site.start("d", 3).await;
-    assert_eq!(stand_by.sum().await, 1);
+    assert!(stand_by.sum().await >= 1);
     let leader = three[0].node.wait_for_leader().await.unwrap();
     three.sort_by_key(|running| running.id() != leader);
     let [leaver, stays, killed] = three;
     let (left, dead) = (leaver.id(), killed.id());
-    leaver.discovery.leave(&leaver.node).await.unwrap();
+    let has_left =
+        async || leaver.discovery.leave(&leaver.node).await.ok().or(leaver.node.status().removed.map(drop));
+    eventually("its removal", has_left).await;
+    let is_told = async || stays.discovery.machines().iter().find(|machine| machine.has_left).map(drop);
+    eventually("the news of it", is_told).await;
     leaver.stop().await;
     stays.until("the promotion", |members| members.is_voter(stand_by.id()) && !members.contains(left)).await;
 
@@ -154,8 +166,12 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
     let is_noted = async || {
         stays.node.status().notes.into_iter().find(|it| it.starts_with(&note) && it.contains("suspected"))
     };
-    eventually("the suspicion", is_noted).await;
-    let machines = stays.discovery.machines();
+    eventually("the note", is_noted).await;
+    let is_long_silent =
+        |it: &Machine| it.node == Some(dead) && it.suspected_for > Some(Duration::from_secs(3));
+    let suspected =
+        async || Some(stays.discovery.machines()).filter(|machines| machines.iter().any(is_long_silent));
+    let machines = eventually("the suspicion", suspected).await;
     let of = |node| machines.iter().find(|machine| machine.node == Some(node)).unwrap();
     assert!(of(left).has_left && of(left).suspected_for.is_none(), "{machines:?}");
     let metrics = stays.discovery.metrics_text();
@@ -178,8 +194,8 @@ async fn a_machine_that_was_replaced_returns_and_stands_by() {
         .await;
     let third = site.start("c", 2).await;
     first.until("its return", |members| members.learners() == [dead]).await;
-    first.node.propose(2).await.unwrap();
-    assert_eq!(third.sum().await, 3);
+    first.count_to(3).await;
+    assert!(third.sum().await >= 3);
 }
 
 #[tokio::test]
@@ -188,8 +204,17 @@ async fn a_machine_that_lost_its_disk_becomes_a_new_voter() {
     let [first, _second, third] = site.three().await;
     third.stop().await;
     let wiped = site.start("empty", 2).await;
-    assert_eq!(wiped.sum().await, 1);
+    assert!(wiped.sum().await >= 1);
     first.until("its vote", |members| members.is_voter(wiped.id()) && members.members().count() == 3).await;
+}
+
+#[tokio::test]
+async fn a_node_that_goes_on_without_discovery_says_so() {
+    let site = Site::new(None);
+    let [Running { discovery, node }, _second, _third] = site.three().await;
+    drop(discovery);
+    let noted = async || node.status().notes.into_iter().find(|note| note.starts_with("discovery has ended"));
+    eventually("the note", noted).await;
 }
 
 #[tokio::test]

@@ -207,10 +207,16 @@ async fn a_lease_that_nobody_renews_ends_with_its_keys() {
     let (node, channel) = first_of(1).await;
     node.wait_for_leader().await.unwrap();
     let mut answers = watch(&channel, "").await;
-    let grant = LeaseGrantRequest { ttl: 2, id: 7 };
-    call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
-    let put = PutRequest { key: "a/1".into(), lease: 7, ..PutRequest::default() };
-    call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
+    // On a busy machine a lease may end before its key is put.
+    for id in 1.. {
+        let grant = LeaseGrantRequest { ttl: 2, id };
+        call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
+        let put = PutRequest { key: "a/1".into(), lease: id, ..PutRequest::default() };
+        match call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await {
+            Ok(_) => break,
+            Err(refusal) => assert!(id < 10, "{refusal}"),
+        }
+    }
     while hear(&mut answers).await.events.iter().all(|event| event.r#type == 0) {}
 }
 

@@ -198,7 +198,7 @@ impl Autopilot {
                 (Step::Add { node, address: address.clone() }, "it is back after it was removed".to_owned())
             }
             (None, None) => (
-                Step::Add { node: self.free_node(), address: address.clone() },
+                Step::Add { node: self.free_node(request.last_node), address: address.clone() },
                 "it is a new machine".to_owned(),
             ),
         };
@@ -220,9 +220,10 @@ impl Autopilot {
         format!("{address} is the address of node {node}; {remedy}")
     }
 
-    /// The next id behind those of the members. Machines that were removed keep theirs for as long as gossip knows them.
-    fn free_node(&self) -> NodeId {
-        let last = self.members.iter().map(|member| member.node.0).max().unwrap_or_default();
+    /// The next id behind all that were in use: a machine that was removed may return with its own.
+    fn free_node(&self, last_node: u64) -> NodeId {
+        let last =
+            self.members.iter().map(|member| member.node.0).fold(last_node.saturating_add(1), u64::max);
         let is_member = |node: NodeId| self.members.iter().any(|member| member.node == node);
         let mut ids = (last..=u64::MAX).chain(1..last).map(NodeId);
         ids.find(|node| !is_member(*node) && self.machines_of(*node).next().is_none()).unwrap_or_default()

@@ -46,8 +46,18 @@ impl<S: StateMachine> Task<S> {
         Self { node, machines, commands, autopilot, presence, notes: BTreeMap::new(), began: Instant::now() }
     }
 
-    /// Runs until the node stops, or discovery ends. It takes one step at a time.
-    pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+    /// Runs until the node stops, or discovery ends. If the node goes on without it, its status says so.
+    pub(crate) async fn run(self, requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+        let node = self.node.clone();
+        let cause = tokio::spawn(self.steer(requests)).await.err().map(|panic| format!(" ({panic})"));
+        let cause = cause.unwrap_or_default();
+        node.note(format!(
+            "discovery has ended{cause}: this node follows and adds no machines until it is restarted"
+        ));
+    }
+
+    /// Takes one step at a time.
+    async fn steer(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -89,10 +89,9 @@ fn a_step_that_failed_holds_up_no_other() {
 
 #[test]
 fn a_new_machine_gets_one_node_and_displaces_no_member_that_lives() {
-    let request = |host| JoinRequest { machine: MachineId(99), node: None, address: address(host) };
-    let admit = |members: &[Member], host| {
-        watched(AFTER, POLICY, members, &[machine(5, 5, None)]).admit(&request(host))
-    };
+    let request =
+        |host| JoinRequest { machine: MachineId(99), node: None, address: address(host), last_node: 5 };
+    let admit = |members: &[Member], host| watched(AFTER, POLICY, members, &[]).admit(&request(host));
     let added = Step::Add { node: NodeId(6), address: address(9) };
     assert!(matches!(admit(&members(&[]), 9), Admission::After(step, _) if step == added));
     let mut unanswered = members(&[4]);

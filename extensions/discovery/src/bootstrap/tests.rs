@@ -19,6 +19,8 @@ struct Simulation {
     machines: Vec<Simulated>,
     sent: Vec<(Duration, MachineId, MachineId, Message)>,
     now: Duration,
+    /// The least that a message takes.
+    delay: Duration,
 }
 
 const STEP: Duration = Duration::from_millis(10);
@@ -33,7 +35,7 @@ impl Simulation {
             saved: Default::default(),
         });
         let machines = machines.collect();
-        Self { rng, expected, machines, sent: Vec::new(), now: Duration::ZERO }
+        Self { rng, expected, machines, sent: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
     }
 
     /// What gossip says: these machines, and who is at the seeds.
@@ -61,7 +63,7 @@ impl Simulation {
         for (to, message) in outbox {
             for _ in 0..=usize::from(self.rng.random_bool(0.1)) {
                 if !self.rng.random_bool(loss) {
-                    let late = Duration::from_millis(self.rng.random_range(1..400));
+                    let late = self.delay + Duration::from_millis(self.rng.random_range(1..400));
                     self.sent.push((self.now + late, MachineId(from as u64), to, message.clone()));
                 }
             }
@@ -119,7 +121,7 @@ fn one_cluster_begins_whatever_the_network_does() {
             simulation.run(Duration::from_secs(1), &seeds, |machine| usize::from(machine < cut), 0.2);
             assert!(simulation.clusters().len() <= 1, "seed {seed}: {:?}", simulation.clusters());
         }
-        simulation.run(Duration::from_secs(12), &seeds, |_| 0, 0.0);
+        simulation.run(Duration::from_secs(20), &seeds, |_| 0, 0.0);
         let clusters = simulation.clusters();
         assert_eq!(clusters.len(), 1, "seed {seed}");
         assert_eq!(clusters[0].members.len(), expected, "seed {seed}");
@@ -151,6 +153,14 @@ fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
         simulation.run(Duration::from_secs(5), &seeds, |machine| usize::from(machine < 3), 0.0);
     }
     assert_eq!(simulation.clusters().len(), 2, "machines with different lists of seeds are not told apart");
+}
+
+#[test]
+fn a_cluster_begins_although_each_answer_takes_seconds() {
+    let mut simulation = Simulation::new(1, 3, 3);
+    simulation.delay = Duration::from_secs(3);
+    simulation.run(Duration::from_secs(60), &[0, 1, 2], |_| 0, 0.0);
+    assert_eq!(simulation.clusters().len(), 1);
 }
 
 #[test]

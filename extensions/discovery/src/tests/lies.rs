@@ -100,7 +100,8 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     for round in 0..150 {
         rumours.send_replace(lie(&mut rng, &addresses));
         let (node, address) = (rng.random_bool(0.5).then(|| rng.random_range(1..6)), rng.random_range(0..6));
-        let request = JoinRequest { machine: MachineId(9), node, address: addresses[address].clone() };
+        let request =
+            JoinRequest { machine: MachineId(9), node, address: addresses[address].clone(), last_node: 0 };
         let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
         // One is away for a while, so that rumours about it have something to build on.
         let away = round / 50;

@@ -27,7 +27,7 @@ fn is_any_suspected(network: &Network) -> bool {
 fn formed(seed: u64, (machines, expected): (usize, usize), replace_after: Option<Duration>) -> Network {
     let mut network = Network::new(seed, expected, replace_after);
     (0..machines).for_each(|at| network.start(at, None));
-    network.run(10 * SECOND);
+    network.run(12 * SECOND);
     assert!(network.is_whole() && !is_any_suspected(&network), "seed {seed}");
     network
 }
@@ -71,6 +71,20 @@ fn two_halves_that_cannot_see_each_other_form_one_cluster() {
         assert!(network.processes.values().all(|it| it.agent.has_place() != it.side), "seed {seed}");
         network.processes.values_mut().for_each(|process| process.side = false);
         network.run(15 * SECOND);
+        assert!(network.is_whole(), "seed {seed}");
+    }
+}
+
+#[test]
+fn seeds_that_return_together_without_their_data_begin_no_second_cluster() {
+    for seed in 0..20 {
+        let mut network = formed(seed, (6, 3), Some(REPLACE_AFTER));
+        for at in 0..3 {
+            network.kill(at);
+            network.run(3 * REPLACE_AFTER);
+        }
+        (0..3).for_each(|at| network.start(at, None));
+        network.run(10 * SECOND);
         assert!(network.is_whole(), "seed {seed}");
     }
 }
@@ -180,9 +194,6 @@ fn the_autopilot_keeps_its_laws_under_faults_and_lies_and_mends_the_cluster() {
         network.run(60 * SECOND);
         let known: Vec<_> = network.processes.values().map(|it| it.agent.gossip().machines()).collect();
         assert!(known.concat().iter().all(Machine::is_alive), "{known:?}");
-        // The number of a machine that was away for long may have been given to another one.
-        let is_superseded = |reason: &str| reason.starts_with("another machine has become");
-        network.processes.retain(|_, process| !process.agent.waits_for().is_some_and(is_superseded));
         let waiting: Vec<_> =
             network.processes.iter().map(|(at, it)| (at, it.node(), it.agent.waits_for())).collect();
         assert!(network.is_whole(), "{waiting:?}\n{:?}", network.log.members);

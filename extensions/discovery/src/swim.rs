@@ -1,0 +1,77 @@
+//! [`Swim`]: how the crate `foca` is set up, which decides what machines live.
+
+use std::net::SocketAddr;
+use std::num::{NonZeroU8, NonZeroUsize};
+use std::time::Duration;
+
+use foca::{Config, Foca, NoCustomBroadcast, PeriodicParams, PostcardCodec};
+use rand::rngs::StdRng;
+use serde::{Deserialize, Serialize};
+
+use crate::machine::MachineId;
+use crate::records::Record;
+
+pub(crate) type Swim = Foca<Peer, PostcardCodec, StdRng, NoCustomBroadcast>;
+
+/// A machine as SWIM knows it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct Peer {
+    pub(crate) machine: MachineId,
+    /// Counts its starts, and how often others took it for dead.
+    incarnation: (u64, u32),
+    pub(crate) endpoint: SocketAddr,
+}
+
+impl Peer {
+    /// A machine as it was at its start.
+    pub(crate) const fn of(record: &Record) -> Self {
+        Self { machine: record.machine, incarnation: (record.version.start, 0), endpoint: record.endpoint }
+    }
+}
+
+impl foca::Identity for Peer {
+    type Addr = MachineId;
+
+    /// A machine that was taken for dead comes back at once.
+    fn renew(&self) -> Option<Self> {
+        let (start, returns) = self.incarnation;
+        Some(Self { incarnation: (start, returns.wrapping_add(1)), ..self.clone() })
+    }
+
+    fn addr(&self) -> MachineId {
+        self.machine
+    }
+
+    fn win_addr_conflict(&self, adversary: &Self) -> bool {
+        self.incarnation > adversary.incarnation
+    }
+}
+
+/// How often a machine asks another one whether it lives, and how long it waits for a direct answer.
+const PROBE_EVERY: Duration = Duration::from_millis(200);
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
+/// A machine that has not answered a probe has so long to refute the suspicion.
+pub(crate) const SILENT_MAX: Duration = Duration::from_millis(1800);
+/// Fits into a packet of any network.
+const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
+
+fn periodically(frequency: Duration, members: usize) -> Option<PeriodicParams> {
+    NonZeroUsize::new(members).map(|num_members| PeriodicParams { frequency, num_members })
+}
+
+pub(crate) fn config() -> Config {
+    Config {
+        probe_period: PROBE_EVERY,
+        probe_rtt: ROUND_TRIP_MAX,
+        num_indirect_probes: NonZeroUsize::MIN.saturating_add(2),
+        max_transmissions: NonZeroU8::MIN.saturating_add(11),
+        suspect_to_down_after: SILENT_MAX,
+        max_packet_size: SWIM_BYTES_MAX,
+        // It would also tell members that have refuted the suspicion. `TakenForDead` does not.
+        notify_down_members: false,
+        periodic_announce: periodically(Duration::from_secs(5), 1),
+        periodic_announce_to_down_members: periodically(Duration::from_secs(2), 2),
+        periodic_gossip: periodically(Duration::from_millis(200), 3),
+        ..Config::simple()
+    }
+}
