@@ -35,38 +35,35 @@ const ROWS: &[Row] = &[
     ("transfers", "raft/transfer-done-once-requested", "leadership that was handed over has changed hands"),
 ];
 
-/// Events before faults stop, in each seed, and how many seeds there are.
+/// Events before faults stop, in each seed.
 const STEPS: u64 = 3000;
-const SEEDS: u64 = 200;
+/// The search ends with the first seed that shows the bug. The rarest ones need hundreds, and each change of timing draws others.
+const SEEDS: u64 = 2000;
 
-/// The seed in which the checker reports that, or what it reported instead.
-fn alone<E: Engine>((checker, bug, property): Row) -> Result<u64, Vec<&'static str>> {
-    let mut others = Vec::new();
-    for seed in 0..SEEDS {
-        let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
-        mutate(Some(bug));
-        let ran = Run::of(plan).watched_by(checker).go_with::<E>(options::of::<E>(&plan));
-        mutate(None);
-        match ran.err().map(|failed| failed.0.property) {
-            Some(said) if said == property => return Ok(seed),
-            said => others.extend(said),
-        }
-    }
-    Err(others)
+/// What the checker reports in this seed.
+fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str> {
+    let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
+    mutate(Some(bug));
+    let ran = Run::of(plan).watched_by(checker).go_with::<E>(options::of::<E>(&plan));
+    mutate(None);
+    ran.err().map(|failed| failed.0.property)
+}
+
+/// Whether the checker reports its property, on an engine that has the bug.
+fn shows(row: Row, seed: u64) -> bool {
+    let (_, bug, property) = row;
+    (!bug.starts_with("paxos/") && reported::<Raft>(row, seed) == Some(property))
+        || (!bug.starts_with("raft/") && reported::<MultiPaxos>(row, seed) == Some(property))
 }
 
 #[test]
 fn each_checker_alone_finds_the_bug_it_is_there_for() {
     std::panic::set_hook(Box::new(|_| {})); // what is asserted is what is expected here
-    let mut missed = Vec::new();
+    let mut missed: Vec<&Row> = Vec::new();
     for row in ROWS {
-        let found = match row.1.split_once('/').expect("a name has two halves").0 {
-            "raft" => alone::<Raft>(*row),
-            "paxos" => alone::<MultiPaxos>(*row),
-            _ => alone::<Raft>(*row).or_else(|_| alone::<MultiPaxos>(*row)),
-        };
+        let found = (0..SEEDS).find(|seed| shows(*row, *seed));
         println!("{}: {}: {found:?}", row.0, row.1);
-        missed.extend(found.err().map(|others| (row, others)));
+        missed.extend(found.is_none().then_some(row));
     }
     assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
     let named: Vec<&str> = ROWS.iter().map(|row| row.0).collect();
