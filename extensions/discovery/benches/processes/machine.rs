@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use benches::sink::Sink;
-use benches::{Failure, process};
 use quorate::{FileLog, FileLogConfig, Node, Raft, Secret, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
+use tests::sum::Sum;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::now;
+use crate::{Failure, now, process};
 
 pub(crate) const FOUND: &str = "found";
 pub(crate) const PLACED: &str = "placed";
@@ -42,7 +41,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let serve = async {
         let place = discovery.assignment().await?;
         happened(PLACED);
-        let builder = Node::builder("bench", place.node, place.members, Sink::default())
+        let builder = Node::builder("bench", place.node, place.members, Sum::default())
             .engine::<Raft>()
             .storage(FileLog::open_with_config(data, FileLogConfig::default().segment_bytes(1 << 20))?)
             .transport(Tcp::listen(&public).await?.with_peers(place.node, place.peers).with_secret(secret));

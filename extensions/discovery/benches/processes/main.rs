@@ -4,20 +4,28 @@
 //! --rounds 1` makes it shorter.
 
 mod machine;
+#[allow(unreachable_pub, reason = "shared with other benchmarks")]
+#[path = "../../../../benches/shared/median.rs"]
+mod median;
+#[allow(dead_code, unreachable_pub, reason = "shared with other benchmarks")]
+#[path = "../../../../benches/shared/process.rs"]
+mod process;
 mod relay;
 
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use benches::Failure;
-use benches::median::median;
-use benches::process::{self, Process, number};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tests::ports::free_ports;
 
+use median::median;
+use process::{Process, number};
 use relay::{Ports, Relay};
+
+/// Whatever ends a run.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use benches::Failure;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Runtime};
+
+use crate::Failure;
 
 const LOSS: f64 = 0.1;
 
