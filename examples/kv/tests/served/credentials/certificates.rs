@@ -88,7 +88,8 @@ fn certificates_that_are_of_no_use_keep_it_from_starting() {
     write("rubbish", "no certificate");
     write("hollow", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
     let mut cluster = Cluster::start();
-    cluster.kill(3);
+    // After a kill, the next start may say something of the log, too.
+    assert!(cluster.terminate(3).success());
     let refused = |files: [&str; 3], words: &[&str]| {
         let options = options_of(folder.path(), files);
         refuses_to_start(&mut bare(&cluster, 3, &as_strs(&options)), words);
