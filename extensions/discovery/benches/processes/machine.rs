@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 use crate::{Failure, now, process};
 
 pub(crate) const FOUND: &str = "found";
-pub(crate) const PLACED: &str = "placed";
 pub(crate) const READ: &str = "read";
 pub(crate) const CALM: &str = "calm";
 pub(crate) const SUSPECTED: &str = "suspected";
@@ -40,7 +39,6 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     };
     let serve = async {
         let place = discovery.assignment().await?;
-        happened(PLACED);
         let builder = Node::builder("bench", place.node, place.members, Sum::default())
             .engine::<Raft>()
             .storage(FileLog::open_with_config(data, FileLogConfig::default().segment_bytes(1 << 20))?)

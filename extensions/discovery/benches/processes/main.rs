@@ -34,7 +34,7 @@ fn main() -> Result<(), Failure> {
     let (only, rounds) = (number("--machines", 0)? as usize, number("--rounds", 5)?);
     println!("Seconds after the last start, and after the kill: median (longest) of {rounds} rounds\n");
     println!(
-        "| machines | each has found all | each is a member | each has answered a read | the first suspects | all suspect |"
+        "| machines | each has found all | the cluster answers | each is a member that answers | the first suspects | all suspect |"
     );
     println!("|---|---|---|---|---|---|");
     for machines in if only == 0 { vec![3, 5, 50] } else { vec![only] } {
@@ -81,8 +81,7 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
         Ok::<_, Failure>([f64::min, f64::max].map(|extreme| times.iter().copied().fold(times[0], extreme)))
     };
     let [_, found] = when(&mut processes, machine::FOUND)?;
-    let [_, placed] = when(&mut processes, machine::PLACED)?;
-    let [_, read] = when(&mut processes, machine::READ)?;
+    let [formed, read] = when(&mut processes, machine::READ)?;
     // The machines agree that all are alive, so that what they suspect next is the kill.
     when(&mut processes, machine::CALM)?;
     let killed = now();
@@ -93,5 +92,5 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
         drop(processes);
         return round(machines, seed + 1000);
     }
-    Ok([found - started, placed - started, read - started, first - killed, last - killed])
+    Ok([found - started, formed - started, read - started, first - killed, last - killed])
 }
