@@ -179,6 +179,22 @@ const TOLD_FROM_SNAPSHOTS: [u32; 2] = [
     0x2fc1_2fc1, // ZFS
 ];
 
+/// Whether the syncs of other files may wait while this file system frees a large one. Those with snapshots do that in the background, and
+/// for a share the server does.
+#[cfg(target_os = "linux")]
+#[allow(clippy::cast_sign_loss)] // what names a file system is a pattern of 32 bits
+pub(crate) fn frees_in_place(path: &Path) -> io::Result<bool> {
+    const NFS: u32 = 0x6969;
+    let kind = rustix::fs::statfs(path)?.f_type as u32;
+    Ok(kind != NFS && !RENUMBERING.contains(&kind) && !TOLD_FROM_SNAPSHOTS.contains(&kind))
+}
+
+#[cfg(not(target_os = "linux"))]
+#[allow(clippy::unnecessary_wraps, reason = "as on Linux")]
+pub(crate) const fn frees_in_place(_: &Path) -> io::Result<bool> {
+    Ok(false)
+}
+
 impl Folder for RealFolder {
     fn path(&self) -> &Path {
         &self.path

@@ -8,6 +8,8 @@ use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use crate::disk::frees_in_place;
+
 /// So much is freed between two syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
@@ -16,10 +18,10 @@ const STEP_BYTES: u64 = 16 << 20;
 pub(super) struct Blocks(File);
 
 impl Blocks {
-    /// `None` if there is no such file, or if one step frees it.
+    /// `None` if there is no such file, if one step frees it, or if its file system gains nothing by steps.
     pub(super) fn claim(path: &Path) -> io::Result<Option<Self>> {
         match fs::metadata(path) {
-            Ok(found) if found.len() > STEP_BYTES => {}
+            Ok(found) if found.len() > STEP_BYTES && frees_in_place(path)? => {}
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
             _ => return Ok(None),
         }
@@ -77,6 +79,9 @@ mod tests {
     fn a_replaced_snapshot_is_freed_once_it_has_neither_a_reader_nor_a_name() {
         let folder = tempfile::tempdir().unwrap();
         let (folder, log) = (folder.path(), FileLog::open(folder.path()).unwrap());
+        if !frees_in_place(folder).unwrap() {
+            return eprintln!("skipped: the file system of {} frees files by itself", folder.display());
+        }
         let snapshots = log.snapshots();
         let len = |file: &File| file.metadata().unwrap().len();
 
