@@ -32,9 +32,9 @@ pub enum Command {
     /// Lets time pass that a member has measured with its monotonic clock. From the first one on, leases count no other time, and none ends
     /// early. A [`Ticker`](crate::Ticker) makes these.
     Elapsed {
-        /// What [`Store::lease_clock_ms`](crate::Store::lease_clock_ms) showed on that member.
+        /// What [`Store::lease_clock`](crate::Store::lease_clock) showed on that member.
         since_ms: u64,
-        /// How long the member has waited since. It counts for a second at most.
+        /// How long the member has waited since. It counts for a second at most, and for less while the end of a lease is near.
         waited_ms: u64,
     },
 }

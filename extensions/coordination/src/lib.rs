@@ -74,6 +74,7 @@ pub use range_query::{Detail, Direction, OrderBy, RangeAnswer, RangeQuery, Selec
 pub use refusal::Refusal;
 pub use revision::Revision;
 pub use store::contents::Contents;
+pub use store::leases::LeaseClock;
 pub use store::{LeaseStatus, Store, StoreSnapshot};
 pub use subscription::Subscription;
 pub use timekeeping::{Ticker, keep_time};

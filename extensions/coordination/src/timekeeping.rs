@@ -7,7 +7,7 @@ use node::{Node, ReadLevel};
 use tokio::time::{Instant, sleep};
 
 use crate::mutation::mutated;
-use crate::{Command, Store};
+use crate::{Command, LeaseClock, Store};
 
 /// How long history is kept at least.
 pub(crate) const HISTORY_KEPT: Duration = Duration::from_secs(5 * 60);
@@ -29,9 +29,9 @@ const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     let (mut ticker, start) = (Ticker::default(), Instant::now());
     while node.status().stopped.is_none() {
-        let clock_ms = node.read_at(HERE, Store::lease_clock_ms).await.unwrap_or_default();
+        let clock = node.read_at(HERE, Store::lease_clock).await.unwrap_or_default();
         let leads = node.known_leader() == Some(node.id());
-        match ticker.look(clock_ms, start.elapsed(), leads) {
+        match ticker.look(clock, start.elapsed(), leads) {
             // If it fails there is no leader, and then no time shall pass.
             Some(elapsed) => drop(node.propose(elapsed).await),
             None => sleep(Ticker::EVERY).await,
@@ -47,22 +47,22 @@ pub struct Ticker {
 }
 
 impl Ticker {
-    /// How often time passes while there are leases: twice as often as it has to.
-    pub const EVERY: Duration = Duration::from_millis(500);
+    /// How often a member looks at the clock of leases. Time passes so often while the end of a lease is near, else twice a second.
+    pub const EVERY: Duration = Duration::from_millis(100);
 
-    /// Looks at [`Store::lease_clock_ms`] on this member. `now` is its monotonic clock, read after the store. With an engine that has no
+    /// Looks at [`Store::lease_clock`] on this member. `now` is its monotonic clock, read after the store. With an engine that has no
     /// leader, each member `leads`.
     ///
     /// If it returns a command, propose that, and look again when the request has ended. Otherwise look again after [`EVERY`](Self::EVERY).
-    pub fn look(&mut self, clock_ms: Option<u64>, now: Duration, leads: bool) -> Option<Command> {
+    pub fn look(&mut self, clock: Option<LeaseClock>, now: Duration, leads: bool) -> Option<Command> {
         if mutated("lease/wait-begins-at-each-look") {
             self.seen = None;
         }
         // If the clock has moved, another member keeps time.
-        let seen = self.seen.take().filter(|(seen_ms, _)| Some(*seen_ms) == clock_ms);
-        let (since_ms, since) = seen.or(clock_ms.map(|clock_ms| (clock_ms, now)))?;
+        let (seen, LeaseClock { now_ms, tick }) = (self.seen.take(), clock?);
+        let (since_ms, since) = seen.filter(|(seen_ms, _)| *seen_ms == now_ms).unwrap_or((now_ms, now));
         let waited = now.saturating_sub(since);
-        if waited < Self::EVERY * if leads { 1 } else { 2 } {
+        if waited < tick * if leads { 1 } else { 2 } {
             self.seen = Some((since_ms, since));
             return None;
         }
@@ -94,18 +94,19 @@ mod tests {
     #[test]
     fn a_follower_measures_time_only_while_the_clock_of_leases_stands_still() {
         let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
-        for (clock_ms, now) in
-            [(None, 0), (None, 2_000), (Some(7), 2_500), (Some(7), 3_000), (Some(9), 3_500)]
+        let clock = |now_ms| Some(LeaseClock { now_ms, tick: at(500) });
+        for (clock, now) in
+            [(None, 0), (None, 2_000), (clock(7), 2_500), (clock(7), 3_000), (clock(9), 3_500)]
         {
-            assert_eq!(ticker.look(clock_ms, at(now), false), None, "{now}");
+            assert_eq!(ticker.look(clock, at(now), false), None, "{now}");
         }
         assert_eq!(
-            ticker.look(Some(9), at(4_500), false),
+            ticker.look(clock(9), at(4_500), false),
             Some(Command::Elapsed { since_ms: 9, waited_ms: 1_000 })
         );
-        assert_eq!(ticker.look(Some(9), at(9_000), true), None, "the wait for a leader does not count");
+        assert_eq!(ticker.look(clock(9), at(9_000), true), None, "the wait for a leader does not count");
         assert_eq!(
-            ticker.look(Some(9), at(9_500), true),
+            ticker.look(clock(9), at(9_500), true),
             Some(Command::Elapsed { since_ms: 9, waited_ms: 500 })
         );
     }

@@ -15,8 +15,8 @@ const TOKENS_EVERY: Duration = Duration::from_secs(30);
 pub(crate) async fn keep_time_of_leases(member: Member) {
     let (node, mut ticker, start) = (member.node(), Ticker::default(), Instant::now());
     while member.status().borrow().stopped.is_none() {
-        let clock_ms = member.read(LOCAL, |state| state.store.lease_clock_ms()).await.unwrap_or_default();
-        let Some(elapsed) = ticker.look(clock_ms, start.elapsed(), leads(&member)) else {
+        let clock = member.read(LOCAL, |state| state.store.lease_clock()).await.unwrap_or_default();
+        let Some(elapsed) = ticker.look(clock, start.elapsed(), leads(&member)) else {
             sleep(Ticker::EVERY).await;
             continue;
         };

@@ -18,7 +18,7 @@ use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
 use crate::store::contents::Contents;
 use crate::store::draft::Draft;
-use crate::store::leases::{Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
+use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
 use crate::transaction::{Transaction, TransactionAnswer};
@@ -150,8 +150,8 @@ impl Store {
     }
 
     /// How much time has passed for leases, while there are any.
-    pub fn lease_clock_ms(&self) -> Option<u64> {
-        self.leases.iter().next().map(|_| self.leases.clock_ms)
+    pub fn lease_clock(&self) -> Option<LeaseClock> {
+        self.leases.clock()
     }
 
     /// Whether leases count measured time only.

@@ -41,7 +41,7 @@ impl Holders {
     pub(super) fn turn(&mut self, now: Time, chance: &mut Random, findings: &mut Findings) -> Vec<Command> {
         let mut commands = Vec::new();
         if self.holders.len() < HOLDERS_MAX && chance.one_in(25) {
-            commands.push(Command::Grant { lease: None, ttl_seconds: chance.between(2, 5) });
+            commands.push(Command::Grant { lease: None, ttl_seconds: chance.between(2, 6) });
         }
         self.holders.retain(|lease, holder| {
             for (_, asked, lives) in holder.answers.extract_if(.., |(arrives, ..)| *arrives <= now) {

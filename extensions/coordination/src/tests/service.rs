@@ -136,9 +136,8 @@ impl Service {
             if keeping.tick.is_some() || node.clock < keeping.sleeps_until {
                 continue;
             }
-            let (clock_ms, leads) =
-                (self.replicas[&node.id].store.lease_clock_ms(), node.leader == Some(node.id));
-            match keeping.ticker.look(clock_ms, node.clock.since(Time::ZERO), leads) {
+            let (clock, leads) = (self.replicas[&node.id].store.lease_clock(), node.leader == Some(node.id));
+            match keeping.ticker.look(clock, node.clock.since(Time::ZERO), leads) {
                 Some(elapsed) => {
                     self.findings.count_if(!leads, "ticks of followers");
                     let tick = self.ask(turn, node.id, Kind::Command(elapsed, None));

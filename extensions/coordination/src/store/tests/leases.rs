@@ -16,6 +16,12 @@ fn renew(log: &mut Log, lease: LeaseId) -> u64 {
     }
 }
 
+/// Returns the clock of leases, if any are left.
+fn elapse(log: &mut Log, since_ms: u64, waited_ms: u64) -> Option<u64> {
+    log.apply(Command::Elapsed { since_ms, waited_ms }).unwrap();
+    log.store.lease_clock().map(|clock| clock.now_ms)
+}
+
 #[test]
 fn a_lease_ends_with_its_keys_in_one_revision_and_never_early() {
     let mut log = Log::default();
@@ -66,19 +72,32 @@ fn jumps_of_log_time_end_no_lease_once_time_is_measured() {
 #[test]
 fn a_wait_counts_once_and_for_a_second_at_most() {
     let mut log = Log::default();
-    let lease = grant(&mut log, 2);
-    let mut elapse = |since_ms, waited_ms| {
-        log.apply(Command::Elapsed { since_ms, waited_ms }).unwrap();
-        log.store.lease_clock_ms()
-    };
+    grant(&mut log, 60);
+    let mut elapse = |since_ms, waited_ms| elapse(&mut log, since_ms, waited_ms);
     assert_eq!(
         [elapse(0, 500), elapse(0, 600), elapse(0, 500)],
         [500, 600, 600].map(Some),
         "of three members"
     );
     assert_eq!([elapse(600, u64::MAX), elapse(u64::MAX, 1_000)], [1_600, 2_600].map(Some));
-    assert_eq!([elapse(2_600, 599), elapse(3_199, 1)], [Some(3_199), None]);
-    assert_eq!(log.store.lease(lease), None);
+}
+
+#[test]
+fn a_lease_outlasts_its_ttl_by_a_tenth_and_by_the_longest_step_that_can_follow_its_renewal() {
+    for (ttl_seconds, first_step_ms) in [(2, 200), (5, 200), (6, 1_000), (60, 1_000)] {
+        let mut log = Log::default();
+        log.apply(Command::MEASURE).unwrap();
+        let lease = grant(&mut log, ttl_seconds);
+        let began_ms = log.store.lease_clock().unwrap().now_ms;
+        let mut now_ms = elapse(&mut log, began_ms, u64::MAX).unwrap();
+        assert_eq!(now_ms - began_ms, first_step_ms, "{ttl_seconds}");
+        let end_ms = now_ms + ttl_seconds * 1_100;
+        while now_ms < end_ms - 1 {
+            now_ms = elapse(&mut log, now_ms, end_ms - 1 - now_ms).expect("the lease lasts");
+        }
+        assert_eq!(log.store.lease_clock().unwrap().tick.as_millis(), 100, "its end is near");
+        assert_eq!((elapse(&mut log, now_ms, 1), log.store.lease(lease)), (None, None));
+    }
 }
 
 #[test]
