@@ -95,7 +95,7 @@ impl<S: Queryable, D: 'static> Endpoint for InProcess<S, D> {
 
 pub(crate) const READ_PANICKED: &str = "the read panicked";
 
-pub(crate) async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
+async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
     match request {
         Request::Session { op, command } => {
             let (index, answer) = node.propose_in_session(op, command).await?;

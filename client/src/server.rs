@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consensus_api::{Error, Membership, Queryable};
 use credentials::{Reader, Writer};
 use futures::FutureExt;
-use node::Node;
+use node::{Node, SessionAnswer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -29,7 +29,7 @@ use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
-use crate::endpoint::{READ_PANICKED, Reply, Request, answer, run_query};
+use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
 use crate::options::ClientPortOptions;
@@ -87,8 +87,10 @@ impl ClientListener {
             options,
         });
         let greetings_max = shared.options.connections_max;
+        let node = shared.node.clone();
         let serve = move |stream, is_admitted| serve(stream, shared.clone(), is_admitted);
-        Ok(Self { address, accepting: tokio::spawn(accept(listener, greetings_max, serve)) })
+        let accepting = node.supervise("its client listener", accept(listener, greetings_max, serve));
+        Ok(Self { address, accepting: tokio::spawn(accepting) })
     }
 
     /// The address that it listens on.
@@ -253,7 +255,15 @@ async fn answered<S: Queryable, D>(
                 Reply::Query(answer)
             })
         }
-        Call::Request(request) => answer(&shared.node, request).await,
+        Call::Request(Request::Session { op, command }) => {
+            let answers = shared.answers.clone();
+            let keep = move |answer| count_in_session(answer, &answers);
+            shared.node.propose_in_session_with(op, command, keep).await.and_then(|(index, kept)| {
+                let (answer, share) = kept?;
+                counted = share;
+                Ok(Reply::Session(index, answer))
+            })
+        }
         Call::Admin(AdminCall::Backup { is_local }) => {
             send_backup(&shared.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
         }
@@ -273,6 +283,19 @@ fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerS
     }
     let share = answers.share(answer.len()).ok_or(Error::Busy { bytes_max: answers.bytes_max })?;
     Ok((answer, Some(share)))
+}
+
+/// The same for a command: the node applies all commands of an entry in a row. The session remembers an answer that is dropped.
+fn count_in_session(
+    answer: SessionAnswer,
+    answers: &AnswerBudget,
+) -> Result<(SessionAnswer, Option<AnswerShare>), Error> {
+    let SessionAnswer::Answered(answer) = answer else { return Ok((answer, None)) };
+    match count(answer, answers) {
+        Ok((answer, share)) => Ok((SessionAnswer::Answered(answer), share)),
+        Err(Error::TooLarge { .. }) => Ok((SessionAnswer::CarriedOut, None)),
+        Err(_) => Err(Error::OutcomeUnknown { reason: NOT_READ }),
+    }
 }
 
 /// Replies up to this size are not counted, because a refusal would be no smaller.

@@ -139,7 +139,7 @@ impl Member {
                 _ = status.wait_for(|status| status.stopped.is_some()) => {}
             }
         };
-        let sweeper = spawn(sweep(node.clone(), Pace::USUAL));
+        let sweeper = spawn(node.supervise("the sweeper of expired keys", sweep(node.clone(), Pace::USUAL)));
         let clients =
             serve(listener, encrypted.transpose()?, node.clone(), limits, passwords, stopped).await?;
         sweeper.abort();

@@ -92,6 +92,17 @@ pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>()
     .await;
 }
 
+pub(crate) async fn a_supervised_task_that_panics_ends_its_node_with_the_cause<E: Engine>() {
+    // Without the other members, the write waits.
+    let node =
+        fused::<E>((1, &[1, 2, 3]), MemoryLog::new(), LocalNetwork::new().transport(1), &Fuse::default());
+    node.supervise("a task that ends", async {}).await;
+    let write = node.propose(number(1));
+    node.supervise("the janitor", async { panic!("on purpose") }).await;
+    assert_ended_by(&end_of(&node).await, "the janitor panicked: on purpose");
+    timeout(PATIENCE, write).await.expect("the write is answered").unwrap_err();
+}
+
 /// Whether a thread of this process has that name. Where the system does not tell, none has.
 fn runs(name: &str) -> bool {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();

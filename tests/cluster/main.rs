@@ -101,6 +101,7 @@ macro_rules! all_chapters {
                 a_snapshot_storage_may_need_the_nodes_only_thread,
                 a_snapshot_that_is_sent_may_need_its_receivers_only_thread,
                 a_snapshot_without_receivers_is_closed,
+                a_supervised_task_that_panics_ends_its_node_with_the_cause,
             }
             placement {
                 a_quick_state_machine_runs_on_the_task_until_a_command_is_slow,

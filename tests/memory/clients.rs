@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate::{
-    Client, ClientConfig, ClientListener, ClientListenerConfig, Engine, FileLog, FileLogConfig, LocalNetwork,
-    Node, NodeConfig, Queryable, Raw, Remote, SessionAnswer, SessionOp,
+    ApplyContext, Client, ClientConfig, ClientListener, ClientListenerConfig, Engine, FileLog, FileLogConfig,
+    LocalNetwork, Node, NodeConfig, Queryable, Raw, Remote, SessionAnswer, SessionOp, StateMachine,
+    snapshot_with_serde,
 };
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
@@ -49,19 +50,45 @@ impl Queryable for Weight {
     }
 }
 
+/// Answers each command with more than a session remembers.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Verbose;
+
+impl StateMachine for Verbose {
+    type Command = Raw;
+    type Response = Raw;
+
+    fn apply(&mut self, _: ApplyContext, command: Raw) -> Raw {
+        self.query(command)
+    }
+
+    // On the node's task, no other task runs between two commands.
+    snapshot_with_serde!(nonblocking);
+}
+
+impl Queryable for Verbose {
+    type Query = Raw;
+    type Answer = Raw;
+
+    fn query(&self, query: Raw) -> Raw {
+        drop(Weight::default().query(query));
+        Raw(vec![0; ANSWER_BYTES + 1].into())
+    }
+}
+
 /// The first of these members, with a client listener. The others do not run.
-struct Member {
-    node: Node<Weight>,
+struct Member<S: Queryable = Weight> {
+    node: Node<S>,
     port: ClientListener,
     _dir: TempDir,
 }
 
-impl Member {
+impl<S: Queryable + Default> Member<S> {
     /// The listener gives a client up after `patience`.
     async fn start<E: Engine>(members: u64, patience: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = FileLog::open_with_config(dir.path(), FileLogConfig::default().segment_bytes(MIB as u64));
-        let node = Node::builder("weights", 1, 1..=members, Weight::default())
+        let node = Node::builder("weights", 1, 1..=members, S::default())
             .storage(log.unwrap())
             .transport(LocalNetwork::new().transport(1))
             .engine::<E>()
@@ -72,7 +99,9 @@ impl Member {
         ANSWERED.store(0, Relaxed);
         Self { port: port.await.unwrap(), node, _dir: dir }
     }
+}
 
+impl Member {
     /// A request or an answer that kept its share of a budget would leave no room for these.
     async fn serves_a_new_client(&self) {
         let members = Remote::members("weights", [(1_u64, self.port.local_addr().to_string())]);
@@ -99,12 +128,12 @@ fn query(bytes: usize) -> Vec<u8> {
 }
 
 /// The first one of a new session. Each repetition goes through the log.
-async fn command(node: &Node<Weight>) -> Vec<u8> {
+async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
     let opened = node.propose_in_session(SessionOp::Open { idle_max_ms: u64::MAX }, Bytes::new()).await;
     let Ok((_, SessionAnswer::Opened(session))) = opened else { panic!("{opened:?}") };
     let mut head = Vec::new();
     SessionOp::Command { session, sequence: 1, acknowledged: 0 }.encode(&mut head);
-    frame(1, &head, REQUEST_BYTES)
+    frame(1, &head, bytes)
 }
 
 /// Clients send these requests for as long as the listener takes them, and read nothing. They vanish when `enough` is done. Returns the
@@ -151,7 +180,7 @@ async fn until_all_is_given_back(before: usize) {
 
 async fn requests_that_cannot_be_carried_out_wait_in_their_sockets<E: Engine>() {
     let _alone = ALONE.lock().await;
-    let member = Member::start::<E>(3, NEVER).await;
+    let member = <Member>::start::<E>(3, NEVER).await;
     let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
     let before = held_bytes();
     let nothing_more_is_taken = async {
@@ -168,9 +197,9 @@ async fn requests_that_cannot_be_carried_out_wait_in_their_sockets<E: Engine>() 
 
 async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
     let _alone = ALONE.lock().await;
-    let member = Member::start::<E>(1, NEVER).await;
+    let member = <Member>::start::<E>(1, NEVER).await;
     write(&member.node, 1).await;
-    let large = [command(&member.node).await, query(REQUEST_BYTES)].concat();
+    let large = [command(&member.node, REQUEST_BYTES).await, query(REQUEST_BYTES)].concat();
     // Many of these are under way at once, and are answered together.
     let small = query(1).repeat(QUERIES / 4);
     let before = held_bytes();
@@ -182,6 +211,17 @@ async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
     }
     assert_eq!(member.node.read(|weight| weight.0 > REQUEST_BYTES).await, Ok(true));
     member.serves_a_new_client().await;
+    member.node.shutdown().await;
+}
+
+async fn large_answers_to_the_commands_of_one_entry_stay_within_their_budget<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let member = Member::<Verbose>::start::<E>(1, NEVER).await;
+    let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
+    let before = held_bytes();
+    let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "the commands hang") };
+    let most = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
+    assert_within("large answers to commands", most.saturating_sub(before), MAY_BYTES);
     member.node.shutdown().await;
 }
 
@@ -206,7 +246,7 @@ async fn clients_that_vanish_give_everything_back<E: Engine>() {
     let _alone = ALONE.lock().await;
     // A process that ends closes its connections. A machine that loses power does not, so a timeout has to.
     for (closes, patience) in [(true, NEVER), (false, Duration::from_secs(1))] {
-        let member = Member::start::<E>(1, patience).await;
+        let member = <Member>::start::<E>(1, patience).await;
         write(&member.node, 1).await;
         let before = held_bytes();
         let mut clients = halted_clients(member.port.local_addr()).await;
@@ -230,6 +270,11 @@ macro_rules! mount {
             #[tokio::test]
             async fn answers_that_nobody_reads_stay_within_their_budget() {
                 super::answers_that_nobody_reads_stay_within_their_budget::<$engine>().await;
+            }
+
+            #[tokio::test]
+            async fn large_answers_to_the_commands_of_one_entry_stay_within_their_budget() {
+                super::large_answers_to_the_commands_of_one_entry_stay_within_their_budget::<$engine>().await;
             }
 
             #[tokio::test]

@@ -1,6 +1,5 @@
 //! [`Coordination`]: the store of a running node, as services use it.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,15 +67,8 @@ impl Coordination {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let node = node.of_any_engine();
         let (clocks, history) = (keep_time(node.clone()), keep_history(node.clone(), HISTORY_KEPT));
-        let noted = node.clone();
-        let upkeep = runtime.spawn(async move {
-            if AssertUnwindSafe(join(clocks, history)).catch_unwind().await.is_err() {
-                noted.note(
-                    "a task of the coordination store has panicked: this node lets no time pass for leases"
-                        .to_owned(),
-                );
-            }
-        });
+        let upkeep = join(clocks, history).map(drop);
+        let upkeep = runtime.spawn(node.supervise("the timer of leases and compaction", upkeep));
         Ok(Self { shared: Arc::new(Shared { node, runtime, upkeep }) })
     }
 

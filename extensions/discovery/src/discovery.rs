@@ -92,12 +92,14 @@ impl DiscoveryConfig {
         let driver = Driver::new(agent, socket, Seal::new(cluster, self.secret.as_ref()), file);
         let (placed, machines) = (driver.placed.subscribe(), driver.machines.subscribe());
         let ((commands, commanded), mut tasks) = (mpsc::channel(REQUESTS_MAX), JoinSet::new());
+        let failed = driver.placed.clone();
         tasks.spawn(driver.run(commanded, cluster.to_owned()));
         for (seed, name) in seeds.into_iter().enumerate() {
             tasks.spawn(addresses::follow_seed(seed, name, local, commands.clone()));
         }
-        let cluster = cluster.to_owned();
-        Ok(Discovery(Arc::new(Shared { cluster, placed, machines, commands, policy, _tasks: tasks })))
+        let (cluster, mut supervisor) = (cluster.to_owned(), JoinSet::new());
+        supervisor.spawn(supervise(tasks, failed));
+        Ok(Discovery(Arc::new(Shared { cluster, placed, machines, commands, policy, _tasks: supervisor })))
     }
 }
 
@@ -146,13 +148,12 @@ impl Discovery {
 
     /// Lets the node of this machine follow the members to new addresses, and look after them while it leads. It adds machines that ask
     /// for it, promotes learners where voters are missing, and replaces the dead if [`DiscoveryConfig::replace_after`] is set. It logs
-    /// each step with its reason. Call it on every machine, once the node has started.
+    /// each step with its reason. Call it on every machine, once the node has started. A panic in discovery ends the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-        let Shared { machines, commands, policy, .. } = &*self.0;
-        tokio::spawn(
-            Task::new(node.of_any_engine(), machines.clone(), commands.clone(), *policy).run(requested),
-        );
+        let Shared { placed, machines, commands, policy, .. } = &*self.0;
+        let task = Task::new(node.of_any_engine(), machines.clone(), commands.clone(), *policy);
+        tokio::spawn(task.run(requested, placed.clone()));
         let _ = commands.send(Command::Follow(requests)).await;
     }
 
@@ -167,6 +168,18 @@ impl Discovery {
         let _ = self.0.commands.send(Command::Leave(done)).await;
         let _ = left.await;
         Ok(())
+    }
+}
+
+/// Runs the tasks of discovery. If one of them panics, it ends the others and publishes the cause.
+async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
+    while let Some(ended) = tasks.join_next().await {
+        if let Err(error) = ended
+            && error.is_panic()
+        {
+            placed.send_modify(|placed| *placed = Err(DiscoveryError(format!("discovery: {error}"))));
+            return;
+        }
     }
 }
 
@@ -187,4 +200,29 @@ async fn open(folder: PathBuf) -> Result<(StateFile, State), DiscoveryError> {
 
 fn draw() -> Result<u64, DiscoveryError> {
     getrandom::u64().map_err(|_| DiscoveryError("the system has no source of randomness".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use ::tests::sum::Sum;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_of_discovery_that_panics_ends_the_node_with_its_message() {
+        let [node] = quorate::local::cluster(Sum::default).unwrap();
+        let ((commands, commanded), (_requests, requested)) = (mpsc::channel(1), mpsc::channel(1));
+        let (failed, placed) = watch::channel(Ok(true));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move {
+            let _commanded = commanded;
+            panic!("on purpose");
+        });
+        tokio::spawn(supervise(tasks, failed));
+        let (machines, policy) = (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None });
+        tokio::spawn(Task::new(node.of_any_engine(), machines, commands, policy).run(requested, placed));
+        let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
+        let cause = ended.expect("the node ends").unwrap_err().to_string();
+        assert!(cause.contains("discovery") && cause.contains("on purpose"), "{cause}");
+    }
 }

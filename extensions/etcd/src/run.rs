@@ -54,7 +54,8 @@ pub async fn run(settings: Settings) -> Result<(), String> {
         let mut ports = JoinSet::new();
         let mut open = |(listener, offer, tls)| {
             let server = server.clone();
-            ports.spawn(async move { server.accept_for(listener, offer, tls).await });
+            let accepting = async move { server.accept_for(listener, offer, tls).await };
+            ports.spawn(node.supervise("its client listener", accepting));
         };
         // Probes and dashboards are answered without a majority, too.
         let (probed, asked): (Vec<_>, Vec<_>) =

@@ -117,9 +117,10 @@ impl Server {
 
     fn start(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
         let member = Member::new(node, watches, config);
-        tokio::spawn(keep_time_of_leases(member.clone()));
-        tokio::spawn(keep_time_of_tokens(member.clone()));
-        tokio::spawn(welcome(member.clone()));
+        let node = member.node();
+        tokio::spawn(node.supervise("the timer of leases", keep_time_of_leases(member.clone())));
+        tokio::spawn(node.supervise("the timer of tokens", keep_time_of_tokens(member.clone())));
+        tokio::spawn(node.supervise("the promotion of new members", welcome(member.clone())));
         Self { member, connections_max: config.connections_max }
     }
 
@@ -133,7 +134,8 @@ impl Server {
 
     /// Keeps only so much history from now on. Tell all members the same.
     pub fn retain(&self, retention: Retention) {
-        tokio::spawn(compact(self.member.clone(), retention));
+        let compaction = compact(self.member.clone(), retention);
+        tokio::spawn(self.member.node().supervise("automatic compaction", compaction));
     }
 
     /// Accepts clients until the node stops. Dropping the future ends their connections.

@@ -56,8 +56,11 @@ impl StatusPage {
                 "the status page at {address} needs no password: whoever reaches it can read it; set one with `StatusPageConfig::password`"
             );
         }
-        let responder = Arc::new(Responder::new(subject, config));
-        Ok(Self { address, accepting: tokio::spawn(accept(listener, responder)) })
+        let responder = Arc::new(Responder::new(subject.clone(), config));
+        Ok(Self {
+            address,
+            accepting: tokio::spawn(subject.supervise(Box::pin(accept(listener, responder)))),
+        })
     }
 
     /// The address that it listens on.

@@ -8,6 +8,8 @@ use node::{Node, Status};
 
 pub(crate) type ReadFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
+pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 pub(crate) trait Subject: Send + Sync + 'static {
     fn cluster(&self) -> String;
 
@@ -15,6 +17,9 @@ pub(crate) trait Subject: Send + Sync + 'static {
 
     /// A linearizable read of nothing: it needs the leader, a majority, and this node's own state machine.
     fn read(&self) -> ReadFuture;
+
+    /// The node ends if this task panics: probes would report it dead while it still votes.
+    fn supervise(&self, task: Task) -> Task;
 }
 
 impl<S: StateMachine, D: 'static> Subject for Node<S, D> {
@@ -28,5 +33,9 @@ impl<S: StateMachine, D: 'static> Subject for Node<S, D> {
 
     fn read(&self) -> ReadFuture {
         Box::pin(Self::read(self, |_| ()))
+    }
+
+    fn supervise(&self, task: Task) -> Task {
+        Box::pin(Self::supervise(self, "its status page", task))
     }
 }

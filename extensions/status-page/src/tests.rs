@@ -27,6 +27,10 @@ struct Scripted {
 }
 
 impl Subject for Scripted {
+    fn supervise(&self, task: crate::subject::Task) -> crate::subject::Task {
+        task
+    }
+
     fn cluster(&self) -> String {
         self.cluster.to_owned()
     }

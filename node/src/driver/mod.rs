@@ -268,6 +268,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     Err(error) => drop(answer.send(Err(error))),
                 },
                 Request::Note(note) => self.replica.note(note),
+                Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {
                     if self.replica.engine().membership().contains(node) {
                         self.transport.suggest_address(node, &address);

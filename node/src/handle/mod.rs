@@ -6,6 +6,7 @@ mod batch;
 pub(crate) mod budget;
 pub(crate) mod request;
 pub(crate) mod shared;
+mod supervision;
 pub(crate) mod ticket;
 
 use std::convert::identity;
@@ -110,11 +111,29 @@ impl<S: StateMachine, D> Node<S, D> {
         op: SessionOp,
         command: Bytes,
     ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
+        self.propose_in_session_with(op, command, identity)
+    }
+
+    /// As [`propose_in_session`](Self::propose_in_session), and gives the answer to `keep` before the next command is applied: a server
+    /// counts it against a budget there, or drops it. `keep` should be short; if it panics, the outcome is unknown.
+    ///
+    /// # Errors
+    /// As [`propose_in_session`](Self::propose_in_session).
+    pub fn propose_in_session_with<T, K>(
+        &self,
+        op: SessionOp,
+        command: Bytes,
+        keep: K,
+    ) -> impl Future<Output = Result<(Index, T), Error>> + Send + use<S, D, T, K>
+    where
+        T: Send + 'static,
+        K: FnOnce(SessionAnswer) -> T + Send + 'static,
+    {
         let checked = match op {
             SessionOp::Command { .. } => self.check(command),
             SessionOp::Open { .. } | SessionOp::Close { .. } => Ok(Encoded::default()),
         };
-        let request = move |command, bytes| Request::propose_in_session(op, command, bytes);
+        let request = move |command, bytes| Request::propose_in_session(op, command, bytes, keep);
         self.hand_over_when_room(checked, request, identity)
     }
 
@@ -271,12 +290,6 @@ impl<S: StateMachine, D> Node<S, D> {
     /// The status as it changes.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.shared.status.clone()
-    }
-
-    /// Adds a warning for operators, from a part that runs beside the node: to the log, and to [`Status::notes`].
-    pub fn note(&self, note: String) {
-        // A node that has stopped has nobody to warn.
-        let _ = self.shared.send(Request::Note(note));
     }
 
     /// Waits until this node knows a leader, itself or another.

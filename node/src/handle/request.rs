@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
 use tokio::sync::oneshot;
 
-use crate::handle::ticket::{ProposalTicket, ReadTicket, Waiter, Written};
+use crate::handle::ticket::{ProposalTicket, ReadTicket, SessionWaiter, Waiter, Written};
 use crate::message::admin_request::AdminRequest;
 use crate::read_level::ReadLevel;
 use crate::reply::SessionAnswer;
@@ -18,6 +18,7 @@ pub(crate) enum Request<S: StateMachine> {
     Administer { admin_request: Box<AdminRequest>, answer: oneshot::Sender<Result<(), Error>> },
     Members(oneshot::Sender<Membership>),
     Note(String),
+    Fail(String),
     SuggestAddress(NodeId, String),
     Snapshot(oneshot::Sender<Result<Index, Error>>),
     Stop(oneshot::Sender<()>),
@@ -46,12 +47,13 @@ impl<S: StateMachine> Request<S> {
     }
 
     /// Proposes a request of a client's session.
-    pub(crate) fn propose_in_session(
+    pub(crate) fn propose_in_session<T: Send + 'static>(
         op: SessionOp,
         command: Bytes,
         bytes: usize,
-    ) -> WithAnswer<S, SessionAnswer> {
-        let (answer, receiver) = oneshot::channel();
+        keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
+    ) -> WithAnswer<S, T> {
+        let (answer, receiver) = SessionWaiter::new(keep);
         let ticket = ProposalTicket { waiter: Waiter::Session(answer), bytes };
         (Self::ProposeInSession { op: Box::new(op), command, ticket }, receiver)
     }
@@ -66,7 +68,7 @@ impl<S: StateMachine> Request<S> {
             Self::Administer { answer, .. } => drop(answer.send(Err(error))),
             Self::Snapshot(answer) => drop(answer.send(Err(error))),
             // The caller sees that its channel is closed.
-            Self::Members(_) | Self::Note(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
+            Self::Members(_) | Self::Note(_) | Self::Fail(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
         }
     }
 }

@@ -1,9 +1,14 @@
 //! Where answers go: [`ProposalTicket`] and [`ReadTicket`].
 
+use std::fmt;
+
 use consensus_api::{Error, Index};
 use tokio::sync::oneshot;
 
+use crate::panics::caught;
 use crate::reply::{Reply, SessionAnswer};
+
+const KEEP_PANICKED: &str = "the caller panicked over the answer";
 
 /// The result of a write: its index and its answer.
 pub(crate) type Written<A> = Result<(Index, A), Error>;
@@ -23,7 +28,36 @@ pub(crate) enum Waiter<A> {
     /// For the answers to several commands, all at once.
     Batch(Box<BatchAnswers<A>>),
     /// For a session's answer.
-    Session(oneshot::Sender<Written<SessionAnswer>>),
+    Session(SessionWaiter),
+}
+
+/// Sends what its client keeps of a session's answer.
+pub(crate) struct SessionWaiter(Box<dyn Send + FnOnce(Written<SessionAnswer>)>);
+
+impl SessionWaiter {
+    pub(crate) fn new<T: Send + 'static>(
+        keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
+    ) -> (Self, oneshot::Receiver<Written<T>>) {
+        let (sender, receiver) = oneshot::channel();
+        let send = move |written: Written<SessionAnswer>| {
+            let kept = written.and_then(|(index, answer)| {
+                caught(|| (index, keep(answer))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
+            });
+            // If the client is gone, what it kept is dropped here, and may panic as well.
+            let _ = caught(|| drop(sender.send(kept)));
+        };
+        (Self(Box::new(send)), receiver)
+    }
+
+    fn send(self, written: Written<SessionAnswer>) {
+        (self.0)(written);
+    }
+}
+
+impl fmt::Debug for SessionWaiter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SessionWaiter")
+    }
 }
 
 impl<A> ProposalTicket<A> {
@@ -43,7 +77,7 @@ impl<A> ProposalTicket<A> {
                 drop(gathering.waiter.send(Ok((index, gathering.answers))));
             }
             (Waiter::Session(waiter), Reply::Session(answer)) => {
-                drop(waiter.send(answer.map(|answer| (index, answer))));
+                waiter.send(answer.map(|answer| (index, answer)));
             }
             (waiter, _) => debug_assert!(false, "{} got another's reply", waiter.kind()),
         }
@@ -55,7 +89,7 @@ impl<A> ProposalTicket<A> {
         match self.waiter {
             Waiter::Command(waiter) => drop(waiter.send(Err(error))),
             Waiter::Batch(gathering) => drop(gathering.waiter.send(Err(error))),
-            Waiter::Session(waiter) => drop(waiter.send(Err(error))),
+            Waiter::Session(waiter) => waiter.send(Err(error)),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Admission, Autopilot, Member, Policy, PresenceTracker, Step};
 use crate::datagram::{JoinOutcome, JoinRequest};
-use crate::driver::Command;
+use crate::driver::{Command, Placed};
 use crate::machine::Machine;
 
 /// How often the task looks at its node and at the machines.
@@ -46,14 +46,29 @@ impl<S: StateMachine> Task<S> {
         Self { node, machines, commands, autopilot, presence, notes: BTreeMap::new(), began: Instant::now() }
     }
 
-    /// Runs until the node stops, or discovery ends. If the node goes on without it, its status says so.
-    pub(crate) async fn run(self, requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+    /// Runs until the node stops, or discovery ends. If discovery has failed, so does the node; if the service has dropped it, the node's
+    /// status says so.
+    pub(crate) async fn run(
+        self,
+        requests: mpsc::Receiver<(SocketAddr, JoinRequest)>,
+        mut placed: watch::Receiver<Placed>,
+    ) {
         let node = self.node.clone();
-        let cause = tokio::spawn(self.steer(requests)).await.err().map(|panic| format!(" ({panic})"));
-        let cause = cause.unwrap_or_default();
-        node.note(format!(
-            "discovery has ended{cause}: this node follows and adds no machines until it is restarted"
-        ));
+        tokio::select! {
+            () = node.supervise("discovery", self.steer(requests)) => {}
+            _ = placed.wait_for(Result::is_err) => {}
+        }
+        if node.status().stopped.is_some() {
+            return;
+        }
+        // The supervisor of discovery's tasks reports a panic after the task has closed its channels.
+        match placed.wait_for(Result::is_err).await.as_deref() {
+            Ok(Err(error)) => node.fail(error.to_string()),
+            _ => node.note(
+                "discovery has ended: this node follows and adds no machines until it is restarted"
+                    .to_owned(),
+            ),
+        }
     }
 
     /// Takes one step at a time.

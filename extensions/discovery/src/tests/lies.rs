@@ -81,6 +81,7 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     // No node is at the last two.
     let _held = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
     let (folder, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    let placed = watch::Sender::new(Ok(true));
     for id in 1..=4 {
         nodes.push(start(id, &addresses, folder.path()).await);
     }
@@ -90,7 +91,10 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)) };
     let follow = |node: &Node<History>| {
         let (requests, requested) = mpsc::channel(8);
-        tokio::spawn(Task::new(node.of_any_engine(), heard.clone(), commands.clone(), policy).run(requested));
+        tokio::spawn(
+            Task::new(node.of_any_engine(), heard.clone(), commands.clone(), policy)
+                .run(requested, placed.subscribe()),
+        );
         requests
     };
     let mut requests: Vec<_> = nodes.iter().map(follow).collect();
