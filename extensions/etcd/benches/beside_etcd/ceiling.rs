@@ -1,17 +1,26 @@
-//! The ceiling: one server of the same crates, on one thread as a member is. It answers puts and gets at once, and keeps nothing.
+//! The ceiling: one server of the same crates, on one thread as a member is. It answers puts and gets at once, and keeps nothing. Its
+//! watchers get the same event for each put, which is encoded once.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::pin::pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use hyper::body::Incoming;
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate_etcd::wire::{KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader};
+use prost::Message;
+use quorate_etcd::wire::{
+    Event, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, WatchResponse,
+};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::Grpc;
@@ -20,11 +29,15 @@ use tonic_prost::ProstCodec;
 
 use crate::client::VALUE;
 use crate::outbox::Outbox;
+use crate::watchers::WATCHERS_PER_STREAM;
 use crate::{Failure, process};
 
 /// As long as a member's.
 const HEADER: ResponseHeader =
     ResponseHeader { cluster_id: u64::MAX, member_id: u64::MAX, revision: 100_000, raft_term: 1 };
+
+/// How many puts were answered.
+static PUTS: LazyLock<watch::Sender<usize>> = LazyLock::new(watch::Sender::default);
 
 /// Tells its port, and serves until the benchmark ends.
 pub async fn serve() -> Result<(), Failure> {
@@ -47,7 +60,13 @@ async fn connection(stream: TcpStream) -> Result<(), Failure> {
 }
 
 async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Body>, Infallible> {
-    let put = |_: PutRequest| PutResponse { header: Some(HEADER), prev_kv: None };
+    if request.uri().path().ends_with("/Watch") {
+        return Ok(watch(request.into_body()));
+    }
+    let put = |_: PutRequest| {
+        PUTS.send_modify(|puts| *puts += 1);
+        PutResponse { header: Some(HEADER), prev_kv: None }
+    };
     let get = |get: RangeRequest| {
         let pair = KeyValue { key: get.key, value: Bytes::from_static(VALUE), ..KeyValue::default() };
         RangeResponse { header: Some(HEADER), kvs: vec![pair], more: false, count: 1 }
@@ -57,6 +76,38 @@ async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
     } else {
         Grpc::new(ProstCodec::default()).unary(AtOnce(get), request).await
     })
+}
+
+/// Serves a full stream of watchers. Each gets the puts since its last message in one, as from a member.
+fn watch(requests: Incoming) -> hyper::Response<Body> {
+    let pair = KeyValue {
+        key: "watched/1000".into(),
+        value: Bytes::from_static(VALUE),
+        create_revision: HEADER.revision,
+        mod_revision: HEADER.revision,
+        version: 1,
+        lease: 0,
+    };
+    let event = Event { kv: Some(pair), ..Event::default() };
+    let message = move |events: usize| {
+        let events = vec![event.clone(); events];
+        let answer = WatchResponse { header: Some(HEADER), events, ..WatchResponse::default() };
+        let frame =
+            [&[0][..], &(answer.encoded_len() as u32).to_be_bytes(), &answer.encode_to_vec()].concat();
+        stream::repeat(Bytes::from(frame)).take(WATCHERS_PER_STREAM)
+    };
+    let created = message(0);
+    let mut puts = PUTS.subscribe();
+    let seen = *puts.borrow_and_update();
+    let new_puts = stream::unfold((puts, seen), |(mut puts, seen)| async move {
+        let now = *puts.wait_for(|now| *now > seen).await.ok()?;
+        Some((now - seen, (puts, now)))
+    });
+    tokio::spawn(requests.into_data_stream().for_each(|_| ready(())));
+    let frames = created.chain(new_puts.flat_map(message)).map(|bytes| Ok::<_, Status>(Frame::data(bytes)));
+    let mut response = hyper::Response::new(Body::new(StreamBody::new(frames)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
 }
 
 /// A method that waits for nothing.

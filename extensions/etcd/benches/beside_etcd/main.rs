@@ -41,6 +41,7 @@ use std::{env, fs, thread};
 use tokio::runtime::{Builder, Runtime};
 
 use servers::{Program, Servers};
+use watchers::WATCHERS_PER_STREAM;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -72,7 +73,9 @@ impl Effort {
                 .split(',')
                 .map(str::parse)
                 .collect::<Result<_, _>>()?,
-            watchers: option("--watchers", "1000", "20").parse()?,
+            watchers: option("--watchers", "1000", "100")
+                .parse::<usize>()?
+                .next_multiple_of(WATCHERS_PER_STREAM),
             puts: option("--puts", "1000", "50").parse()?,
             keys: option("--keys", "1000000", "500").parse()?,
             settling_max: Duration::from_secs(if is_short { 0 } else { 60 }),
@@ -116,6 +119,12 @@ fn heading(columns: &[&str]) {
     println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
 }
 
+/// Begins a table with a column for each server, and one for the first relative to each other.
+fn heading_with_ratios(first: &[&str], servers: &[&str]) {
+    let ratios: Vec<_> = servers[1..].iter().map(|name| format!("relative to {name}")).collect();
+    heading(&[first, servers, &ratios.iter().map(String::as_str).collect::<Vec<_>>()].concat());
+}
+
 fn machine() -> Result<String, Failure> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
@@ -142,7 +151,7 @@ fn main() -> Result<(), Failure> {
             requests::measure(&all, &effort)?;
         }
         if is_chosen("watchers") {
-            watchers::measure(&all[..programs.len()], &effort)?;
+            watchers::measure(&all, &effort)?;
         }
     }
     if is_chosen("list") {

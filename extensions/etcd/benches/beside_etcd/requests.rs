@@ -8,7 +8,7 @@ use crate::load::closed_loop;
 use crate::median::median;
 use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
-use crate::{Effort, Failure, heading, runtime};
+use crate::{Effort, Failure, heading_with_ratios, runtime};
 
 /// Requests are spread over so many keys.
 const KEYS: usize = 1000;
@@ -38,10 +38,8 @@ pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
         runtime()?.block_on(fill)?;
     }
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
-    let ratios: Vec<_> = names[1..].iter().map(|name| format!("relative to {name}")).collect();
-    let ratios: Vec<_> = ratios.iter().map(String::as_str).collect();
     println!("\nPer second (p99 in ms; µs of processor time that all members take for one request):");
-    heading(&[&["requests", "clients"], &names[..], &ratios].concat());
+    heading_with_ratios(&["requests", "clients"], &names);
     for (request, name) in [(Request::Put, "puts"), (Request::Get, "linearizable gets")] {
         for &clients in &effort.clients {
             let mut costs = vec![Costs::default(); all.len()];

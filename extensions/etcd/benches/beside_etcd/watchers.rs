@@ -12,15 +12,15 @@ use crate::client::{Client, VALUE, put_all};
 use crate::median::median;
 use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
-use crate::{Effort, Failure, heading, runtime};
+use crate::{Effort, Failure, heading_with_ratios, runtime};
 
 /// So many watchers share a stream, which has a connection of its own.
-const WATCHERS_PER_STREAM: usize = 100;
+pub const WATCHERS_PER_STREAM: usize = 100;
 const WRITERS: usize = 16;
 /// A stream that is silent for so long has lost an event.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Prints the table. Ours come first.
+/// Prints the table. Ours come first, and the ceiling last.
 pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
     let (events, mut worked_us) = ((effort.watchers * effort.puts) as f64, vec![Vec::new(); all.len()]);
@@ -31,7 +31,7 @@ pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
         all[it].settle(effort.settling_max).map(|()| events / time.as_secs_f64())
     })?;
     println!("\nEvents per second (µs of processor time that all members take for one):");
-    heading(&[&["watchers"], &names[..], &["relative to etcd"][..all.len() - 1]].concat());
+    heading_with_ratios(&["watchers"], &names);
     print!("| {} |", rate(effort.watchers as f64));
     for (it, worked_us) in worked_us.iter().enumerate() {
         print!(" {} ({:.2}) |", rate(rounds.median(it)), median(worked_us));
