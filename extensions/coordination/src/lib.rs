@@ -28,6 +28,7 @@
 //! # Without the interface
 //!
 //! A server of its own proposes [`Command`]s to a node, reads [`Contents`] and follows [`Watches`]. It runs [`keep_time`] beside its nodes.
+//! [`Export`] and [`Import`] move keys with their history to and from a store of another kind.
 //!
 //! # Semantics
 //!
@@ -74,6 +75,8 @@ pub use range_query::{Detail, Direction, OrderBy, RangeAnswer, RangeQuery, Selec
 pub use refusal::Refusal;
 pub use revision::Revision;
 pub use store::contents::Contents;
+pub use store::export::Export;
+pub use store::import::Import;
 pub use store::leases::LeaseClock;
 pub use store::{LeaseStatus, Store, StoreSnapshot};
 pub use subscription::Subscription;

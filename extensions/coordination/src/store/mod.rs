@@ -2,7 +2,9 @@
 
 pub(crate) mod contents;
 mod draft;
+pub(crate) mod export;
 pub(crate) mod history;
+pub(crate) mod import;
 pub(crate) mod leases;
 mod plan;
 mod snapshot;

@@ -9,6 +9,9 @@
 //! Integers are little-endian, and a lease of 0 is none. The time is `u64::MAX` once members measure the time of leases. The keys are those
 //! just before the oldest revision that can be read. The changes since then give the state and its history, so that nothing is stored twice.
 //! The node puts a checksum around it.
+//!
+//! The oldest revision of an [imported](crate::Import) history may change keys whose predecessors are gone. Then the snapshot begins with
+//! "QRCOORD2": a delete may name a key that is not there, and a put may be `3: u8  create  version: u64`, followed by the same as others.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -22,11 +25,14 @@ use crate::lease_id::LeaseId;
 use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
+use crate::store::import::follows;
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
+const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
 /// Between the items of a list.
 const MORE: u8 = 1;
 const DELETE: u8 = 2;
+const STATED: u8 = 3;
 const END: u8 = 0;
 /// Reserved for a key or value before it is read, at most.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
@@ -39,7 +45,9 @@ impl Snapshot for StoreSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         let Store { contents, leases, .. } = &self.0;
         let out = &mut BufWriter::new(out);
-        out.write_all(MAGIC)?;
+        let first = contents.changes_from(contents.compacted()).next();
+        let is_imported = first.is_some_and(|(_, events)| !events.iter().all(follows));
+        out.write_all(if is_imported { MAGIC_IMPORTED } else { MAGIC })?;
         write_numbers(out, [contents.revision().0, contents.compacted().0, leases.seen.0, leases.clock_ms])?;
         for (id, lease) in leases.iter() {
             out.write_all(&[MORE])?;
@@ -61,7 +69,14 @@ impl Snapshot for StoreSnapshot {
             out.write_all(&[MORE])?;
             write_numbers(out, [revision.0])?;
             for event in events.iter() {
-                out.write_all(&[if event.is_delete { DELETE } else { MORE }])?;
+                if event.is_delete {
+                    out.write_all(&[DELETE])?;
+                } else if is_imported && !follows(event) {
+                    out.write_all(&[STATED])?;
+                    write_numbers(out, [event.now.create_revision.0, event.now.version])?;
+                } else {
+                    out.write_all(&[MORE])?;
+                }
                 write_content(out, &event.now)?;
             }
             out.write_all(&[END])?;
@@ -92,7 +107,7 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
 /// Reads back what [`write_to`](Snapshot::write_to) wrote.
 pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
-    if &read_array(from)? != MAGIC {
+    if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
         return Err(Failure("the snapshot is not one of a coordination store".into()));
     }
     let mut store = Store::default();
@@ -119,11 +134,17 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
             if kind == END {
                 break;
             }
+            let [create, version] = if kind == STATED { read_numbers(from)? } else { [0; 2] };
+            let (create_revision, mod_revision) = (Revision(create), Revision(at));
             let (lease, key, value) = read_content(from)?;
-            match kind {
-                DELETE => events.extend(contents.delete(&key)),
-                _ => events.push(contents.put(key, value, lease)),
-            }
+            events.push(match kind {
+                DELETE => contents.delete_as_stated(key),
+                STATED => {
+                    let pair = KeyValue { key, value, create_revision, mod_revision, version, lease };
+                    contents.put_as_stated(pair)
+                }
+                _ => contents.put(key, value, lease),
+            });
         }
         if mutated("store/snapshot-without-previous") {
             events.iter_mut().filter(|event| !event.is_delete).for_each(|event| event.before = None);
