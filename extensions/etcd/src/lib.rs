@@ -63,6 +63,6 @@ pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
 pub use compaction::Retention;
 pub use member::{VERSION, member_id};
 pub use server::{Offer, Server, ServerConfig};
-pub use snapshot::open_snapshot;
+pub use snapshot::snapshot_to_backup;
 pub use state::{Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot};
 pub use tls::Tls;

@@ -104,8 +104,7 @@ impl Maintenance for Member {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.require_root(ReadLevel::Linearizable).await?;
-        Ok(Response::new(Box::pin(pieces(self))))
+        Ok(Response::new(Box::pin(pieces(self.clone()).await?)))
     }
 
     async fn move_leader(

@@ -1,37 +1,64 @@
-//! Begins a new cluster with a snapshot that `etcdctl snapshot save` has written.
+//! Begins a new cluster with a snapshot, of this server or of etcd.
 
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use quorate::{
     BackupError, BackupInfo, Engine, FileLog, MultiPaxos, NewCluster, Paxos, Raft, restore_backup,
 };
-use quorate_etcd::{State, open_snapshot};
+use quorate_etcd::{State, snapshot_to_backup};
 
 use crate::flags::{EngineChoice, Origin, Settings};
 use crate::run::remember;
 
+/// Holds the snapshot as a backup of quorate until the log has taken it, so that the state is not in memory twice.
+const BACKUP: &str = "restoring";
+
 /// Fills the data folder of one member of the new cluster.
 ///
 /// # Errors
-/// A sentence that says what is wrong with the snapshot or the flags.
+/// A sentence that says what is wrong with the snapshot or the flags. No folder is left then.
 pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
     let data = settings.data.display();
     if settings.data.exists() {
         return Err(format!("{data} exists already; choose another --data-dir, or remove it"));
     }
-    let restored = match settings.engine {
-        EngineChoice::Raft => on::<Raft>(file, settings).await,
-        EngineChoice::MultiPaxos => on::<MultiPaxos>(file, settings).await,
-        EngineChoice::Paxos => on::<Paxos>(file, settings).await,
-    };
-    restored.map_err(|problem| format!("{}: {problem}", file.display()))?;
-    remember(settings)?;
+    fs::create_dir_all(&settings.data).map_err(|error| format!("{data}: {error}"))?;
+    if let Err(problem) = fill(file, settings).await {
+        // A member would take what is left for a new folder, and begin without keys.
+        let _ = fs::remove_dir_all(&settings.data);
+        return Err(problem);
+    }
     println!("{data} holds the data of {}; start it with the same flags", settings.told.name);
     Ok(())
 }
 
-async fn on<E: Engine>(file: &Path, settings: &Settings) -> Result<(), String> {
-    let open = || async { open_snapshot(file).await.map_err(|error| error.to_string()) };
+async fn fill(file: &Path, settings: &Settings) -> Result<(), String> {
+    let (backup, shown) = (settings.data.join(BACKUP), file.display());
+    let of_backup = |error: io::Error| format!("{}: {error}", backup.display());
+    let snapshot = File::open(file).map_err(|error| format!("{shown}: {error}"))?;
+    // It holds the hashes of passwords.
+    let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(of_backup)?;
+    let notes =
+        snapshot_to_backup(snapshot, &mut BufWriter::new(out)).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => format!("{shown}: {error}"),
+            _ => format!("{shown} cannot be copied into {}: {error}", settings.data.display()),
+        })?;
+    notes.iter().for_each(|note| eprintln!("quorate-etcd: {shown}: {note}"));
+    let restored = match settings.engine {
+        EngineChoice::Raft => on::<Raft>(&backup, settings).await,
+        EngineChoice::MultiPaxos => on::<MultiPaxos>(&backup, settings).await,
+        EngineChoice::Paxos => on::<Paxos>(&backup, settings).await,
+    };
+    restored.map_err(|problem| format!("{shown}: {problem}"))?;
+    fs::remove_file(&backup).map_err(of_backup)?;
+    remember(settings)
+}
+
+async fn on<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String> {
+    let open = || async { tokio::fs::File::open(backup).await.map_err(|error| error.to_string()) };
     let sentence = |error: BackupError| error.to_string();
     let former = BackupInfo::read(open().await?).await.map_err(sentence)?.cluster;
     let Origin { cluster, id, members, .. } = &settings.origin;

@@ -121,7 +121,7 @@ impl Accounts {
         Ok(true)
     }
 
-    fn enable(&mut self, key: Hidden<[u8; 32]>) -> Result<bool, AccountRefusal> {
+    pub(super) fn enable(&mut self, key: Hidden<[u8; 32]>) -> Result<bool, AccountRefusal> {
         let root = self.users.get(ROOT).ok_or(AccountRefusal::NoRootUser)?;
         if !root.roles.contains(ROOT) {
             return Err(AccountRefusal::RootLacksRole);

@@ -35,7 +35,9 @@ impl Accounts {
             Caller::Stranger => return Err(AccountRefusal::InvalidToken),
             Caller::Certificate { user } => self.users.get(user).ok_or(AccountRefusal::Denied)?,
             Caller::Password { user, since } => {
-                let user = self.users.get(user).filter(|user| user.since == *since);
+                // No member writes a token for a user without a password. Whoever guesses the key of a restored cluster could.
+                let user =
+                    self.users.get(user).filter(|user| user.since == *since && user.password.is_some());
                 user.ok_or(AccountRefusal::InvalidToken)?
             }
         };

@@ -5,6 +5,7 @@ mod check;
 mod hidden;
 mod ranges;
 mod refusal;
+mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub use check::Caller;
 pub use hidden::Hidden;
 use ranges::Ranges;
 pub use refusal::AccountRefusal;
+pub(crate) use roster::Roster;
 
 /// The user that administers the others, and the role that permits everything.
 pub(crate) const ROOT: &str = "root";

@@ -205,7 +205,7 @@ A replicated store that etcd's clients work with.
 
   quorate-etcd local                      three members on this machine
   quorate-etcd --name n1 ...              one member of a cluster
-  quorate-etcd restore FILE --name n1 ... begins a new cluster with what `etcdctl snapshot save FILE` saved
+  quorate-etcd restore FILE --name n1 ... begins a new cluster with a snapshot of this server or of etcd
 
 Flags are etcd's, also as variables such as ETCD_NAME:
 

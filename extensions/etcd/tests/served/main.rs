@@ -1,8 +1,9 @@
-//! Three members as processes, which are killed, stopped, started again and joined by a fourth.
+//! Three members as processes, which are killed, stopped, started again joined by a fourth, and restored.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod processes;
+mod snapshots;
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{

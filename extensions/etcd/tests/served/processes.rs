@@ -1,12 +1,14 @@
 //! [`Cluster`]: members as processes, and calls to them.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use prost::Message;
 use quorate_etcd::wire::{
-    KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, WatchRequest, WatchResponse,
+    KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse,
+    WatchRequest, WatchResponse,
 };
 use tempfile::TempDir;
 use tests::ports::free_ports;
@@ -19,6 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-etcd");
 /// How long the machine may take. It may be busy with other things.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -33,6 +36,8 @@ pub(crate) struct Cluster {
     pub(crate) token: Option<String>,
     /// What the members that are started next share.
     pub(crate) secret: &'static str,
+    /// Their `--initial-cluster-token`.
+    pub(crate) name: &'static str,
 }
 
 impl Cluster {
@@ -56,6 +61,7 @@ impl Cluster {
             members: HashMap::new(),
             token: None,
             secret: "a secret that all members of the test share",
+            name: "etcd-cluster",
         }
     }
 
@@ -68,8 +74,19 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, id: usize, state: &str) {
+        let child = self.add_flags(&mut Command::new(PROGRAM), id, state).spawn().unwrap();
+        self.members.insert(id, child);
+    }
+
+    /// Fills the folder of a member with a snapshot. The error is what the program says.
+    pub(crate) fn restore(&self, id: usize, file: &Path) -> Result<(), String> {
+        let ended =
+            self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new").output().unwrap();
+        if ended.status.success() { Ok(()) } else { Err(String::from_utf8(ended.stderr).unwrap()) }
+    }
+
+    fn add_flags<'a>(&self, command: &'a mut Command, id: usize, state: &str) -> &'a mut Command {
         let listed = (1..=id.max(3)).map(|id| format!("n{id}={}", self.peer_url(id)));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-etcd"));
         command.arg("--name").arg(format!("n{id}"));
         command.arg("--data-dir").arg(self.folder.path().join(format!("n{id}")));
         command.arg(format!("--engine={}", self.engine));
@@ -78,11 +95,11 @@ impl Cluster {
         command.arg(format!("--listen-peer-urls={}", self.peer_url(id)));
         command.arg(format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")));
         command.arg(format!("--initial-cluster-state={state}"));
+        command.arg(format!("--initial-cluster-token={}", self.name));
         let secret = self.folder.path().join(format!("n{id}.secret"));
         std::fs::write(&secret, self.secret).unwrap();
         command.arg("--peer-secret-file").arg(secret);
-        let child = command.stdin(Stdio::null()).spawn().unwrap();
-        self.members.insert(id, child);
+        command.stdin(Stdio::null())
     }
 
     /// Starts a member and waits until it answers.
@@ -126,6 +143,27 @@ impl Cluster {
         Ok(client)
     }
 
+    fn with_token<Q>(&self, request: Q) -> Request<Q> {
+        let mut request = Request::new(request);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.parse().unwrap());
+        }
+        request
+    }
+
+    /// The file that `etcdctl snapshot save` would write.
+    pub(crate) async fn snapshot(&self, id: usize) -> Result<Vec<u8>, Status> {
+        let path = PathAndQuery::from_static("/etcdserverpb.Maintenance/Snapshot");
+        let (mut client, request) = (self.client(id).await?, self.with_token(SnapshotRequest {}));
+        let mut pieces: Streaming<SnapshotResponse> =
+            client.server_streaming(request, path, ProstCodec::default()).await?.into_inner();
+        let mut file = Vec::new();
+        while let Some(piece) = pieces.message().await? {
+            file.extend_from_slice(&piece.blob);
+        }
+        Ok(file)
+    }
+
     /// Asks until the member can answer, as clients do.
     pub(crate) async fn call<Q, A>(&self, id: usize, method: &'static str, request: Q) -> Result<A, Status>
     where
@@ -137,11 +175,7 @@ impl Cluster {
         loop {
             let answer = match self.client(id).await {
                 Ok(mut client) => {
-                    let mut request = Request::new(request.clone());
-                    if let Some(token) = &self.token {
-                        request.metadata_mut().insert("token", token.parse().unwrap());
-                    }
-                    client.unary(request, path.clone(), ProstCodec::default()).await
+                    client.unary(self.with_token(request.clone()), path.clone(), ProstCodec::default()).await
                 }
                 Err(status) => Err(status),
             };

@@ -1,0 +1,189 @@
+//! [`Reader`]: reads the buckets of a bbolt file, and trusts no number in it.
+//!
+//! It reads each page once at most, and no page hands out more bytes than it has. So time and memory are bounded by the length of the file.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::mem;
+
+use bytes::Buf;
+
+use super::{
+    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION, checksum,
+};
+use crate::snapshot::{cut_off, damaged, foreign};
+
+/// bbolt takes the page size of the machine that creates the file.
+const PAGE_BYTES_MIN: u64 = 512;
+const PAGE_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads the buckets of a bbolt file.
+pub(in crate::snapshot) struct Reader<F> {
+    file: F,
+    page_bytes: u64,
+    /// For each page of the file.
+    is_read: Vec<bool>,
+    /// Those that were not read yet, by name.
+    buckets: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+struct Meta {
+    page_bytes: u64,
+    root: u64,
+    pages: u64,
+    transaction: u64,
+}
+
+/// What a page holds.
+enum Element<'a> {
+    Child(u64),
+    Entry { flags: u32, key: &'a [u8], value: &'a [u8] },
+}
+
+impl<F: Read + Seek> Reader<F> {
+    /// Finds the buckets in the first so many bytes of the file.
+    pub(in crate::snapshot) fn open(mut file: F, file_bytes: u64) -> io::Result<Self> {
+        let first = Meta::read(&mut file, 0, file_bytes)?;
+        // bbolt would do with one sound meta page. That may be the earlier one, and then revisions would go back unnoticed.
+        let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
+        let meta = if second.transaction > first.transaction { second } else { first };
+        if meta.pages > file_bytes / meta.page_bytes {
+            return Err(cut_off());
+        }
+        let is_read = vec![false; usize::try_from(meta.pages).map_err(io::Error::other)?];
+        let mut reader = Self { file, page_bytes: meta.page_bytes, is_read, buckets: BTreeMap::new() };
+        let (root, mut buckets) = (reader.page(meta.root)?, BTreeMap::new());
+        reader.walk(root, IS_BUCKET, |name, bucket| {
+            buckets.insert(name.to_vec(), bucket.to_vec());
+            Ok(())
+        })?;
+        Ok(Self { buckets, ..reader })
+    }
+
+    /// Whether there is such a bucket that was not read yet.
+    pub(in crate::snapshot) fn has(&self, name: &str) -> bool {
+        self.buckets.contains_key(name.as_bytes())
+    }
+
+    /// Calls `each` with the keys of a bucket and their values, in order. A bucket that is not there, or was read before, has none.
+    pub(in crate::snapshot) fn read(
+        &mut self,
+        name: &str,
+        each: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Some(bucket) = self.buckets.remove(name.as_bytes()) else { return Ok(()) };
+        let (mut header, inline) = bucket
+            .split_at_checked(BUCKET_BYTES)
+            .ok_or_else(|| damaged(format!("bucket {name} has no root")))?;
+        let root = match header.get_u64_le() {
+            0 => inline.to_vec(),
+            id => self.page(id)?,
+        };
+        self.walk(root, 0, each)
+    }
+
+    /// Goes through a tree whose entries have these flags. It does not recurse, because the file decides how deep the tree is.
+    fn walk(
+        &mut self,
+        mut page: Vec<u8>,
+        expected: u32,
+        mut each: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut waiting, mut last) = (Vec::new(), Vec::new());
+        loop {
+            let siblings = waiting.len();
+            for element in elements(&page).ok_or_else(|| damaged("a page is no sound branch or leaf"))? {
+                match element {
+                    Element::Child(id) => waiting.push(id),
+                    Element::Entry { flags, .. } if flags != expected => return Err(foreign()),
+                    Element::Entry { key, .. } if key <= last.as_slice() => {
+                        return Err(damaged("its keys are out of order"));
+                    }
+                    Element::Entry { key, value, .. } => {
+                        key.clone_into(&mut last);
+                        each(key, value)?;
+                    }
+                }
+            }
+            waiting[siblings..].reverse();
+            let Some(next) = waiting.pop() else { return Ok(()) };
+            page = self.page(next)?;
+        }
+    }
+
+    /// A page, with the further ones that belong to it.
+    fn page(&mut self, id: u64) -> io::Result<Vec<u8>> {
+        self.claim(id)?;
+        let mut page = vec![0; self.page_bytes as usize];
+        self.file.seek(SeekFrom::Start(id * self.page_bytes))?;
+        self.file.read_exact(&mut page)?;
+        if (&page[..]).get_u64_le() != id {
+            return Err(damaged(format!("page {id} has the number of another")));
+        }
+        let further = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
+        (1..=further).try_for_each(|behind| self.claim(id + behind))?;
+        let first = page.len();
+        page.resize(usize::try_from((1 + further) * self.page_bytes).map_err(io::Error::other)?, 0);
+        self.file.read_exact(&mut page[first..])?;
+        Ok(page)
+    }
+
+    /// Refuses a page that is not in the file, or that was read before: so no cycle is followed.
+    fn claim(&mut self, id: u64) -> io::Result<()> {
+        let is_read = usize::try_from(id).ok().and_then(|id| self.is_read.get_mut(id));
+        match is_read.map(|is_read| mem::replace(is_read, true)) {
+            None => Err(damaged(format!("page {id} lies behind its end"))),
+            Some(true) => Err(damaged(format!("page {id} is used twice"))),
+            Some(false) => Ok(()),
+        }
+    }
+}
+
+impl Meta {
+    fn read(file: &mut (impl Read + Seek), at: u64, file_bytes: u64) -> io::Result<Self> {
+        let mut page = [0; HEADER_BYTES + META_BYTES + 8];
+        if at + page.len() as u64 > file_bytes {
+            return Err(if at == 0 { foreign() } else { cut_off() });
+        }
+        file.seek(SeekFrom::Start(at))?;
+        file.read_exact(&mut page)?;
+        let (mut meta, mut sum) = page[HEADER_BYTES..].split_at(META_BYTES);
+        let is_sound = checksum(meta) == sum.get_u64_le();
+        let [magic, version, page_bytes, _flags] = [(); 4].map(|()| meta.get_u32_le());
+        let [root, _sequence, _free_list, pages, transaction] = [(); 5].map(|()| meta.get_u64_le());
+        let page_bytes = u64::from(page_bytes);
+        if at == 0 && (magic, version) != (MAGIC, VERSION) {
+            return Err(foreign());
+        }
+        if !is_sound || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
+            return Err(damaged(format!("the meta page at byte {at} is wrong")));
+        }
+        Ok(Self { page_bytes, root, pages, transaction })
+    }
+}
+
+/// The elements of a branch or a leaf. `None` if the page is neither, or they don't fit into it.
+fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
+    let mut header = page.get(8..HEADER_BYTES)?;
+    let (kind, count) = (header.get_u16_le(), usize::from(header.get_u16_le()));
+    if kind != BRANCH && kind != LEAF {
+        return None;
+    }
+    // Entries that overlap could hand out the same bytes thousands of times.
+    let mut unused = page.len();
+    let element = |index: usize| {
+        let from = page.get(HEADER_BYTES + index * ELEMENT_BYTES..)?;
+        let mut head = from.get(..ELEMENT_BYTES)?;
+        if kind == BRANCH {
+            head.advance(8);
+            return Some(Element::Child(head.get_u64_le()));
+        }
+        let flags = head.get_u32_le();
+        let [offset, key_bytes, value_bytes] = [(); 3].map(|()| head.get_u32_le() as usize);
+        let (key, behind) = from.get(offset..)?.split_at_checked(key_bytes)?;
+        let value = behind.get(..value_bytes)?;
+        unused = unused.checked_sub(key.len() + value.len())?;
+        Some(Element::Entry { flags, key, value })
+    };
+    (0..count).map(element).collect()
+}

@@ -1,0 +1,129 @@
+//! Files are read as they were written, and damaged ones are refused.
+
+use std::io::{self, Cursor};
+
+use bytes::{Buf, Bytes};
+use consensus_api::{NodeId, Prng};
+
+use super::*;
+
+const PAGE: usize = 4096;
+
+type Entries = Vec<(Bytes, Bytes)>;
+
+/// Long keys make deep trees, and long values pages of several pages.
+fn entries(dice: &mut Prng, count: u64, key_bytes_max: u64) -> Entries {
+    let entry = |number: u64| {
+        let mut key = number.to_be_bytes().to_vec();
+        key.resize(8 + dice.below(key_bytes_max) as usize, b'k');
+        let value_bytes_max = if dice.below(20) == 0 { 20_000 } else { 100 };
+        (key.into(), vec![number as u8; dice.below(value_bytes_max) as usize].into())
+    };
+    (0..count).map(entry).collect()
+}
+
+fn written(entries: &Entries, piece_bytes: usize) -> Vec<u8> {
+    let mut writer = Writer::new(|| {
+        vec![Bucket::new("full", entries.clone().into_iter()), Bucket::new("empty", std::iter::empty())]
+    });
+    let mut file = Vec::new();
+    while (file.len() as u64) < writer.file_bytes() {
+        let piece = writer.piece(piece_bytes);
+        assert!((1..piece_bytes + 100_000).contains(&piece.len()), "{}", piece.len());
+        file.extend(piece);
+    }
+    assert_eq!((file.len() as u64, writer.piece(1).len()), (writer.file_bytes(), 0));
+    file
+}
+
+fn read(file: &[u8]) -> io::Result<Entries> {
+    let (mut reader, mut found) = (Reader::open(Cursor::new(file), file.len() as u64)?, Vec::new());
+    for name in ["empty", "full", "missing"] {
+        reader.read(name, |key, value| {
+            found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            Ok(())
+        })?;
+    }
+    Ok(found)
+}
+
+/// Where each page begins, with its kind and the number of its elements.
+fn pages(file: &[u8]) -> Vec<(usize, u16, u16)> {
+    let (mut pages, mut at) = (Vec::new(), 0);
+    while at < file.len() {
+        let mut header = &file[at + 8..];
+        pages.push((at, header.get_u16_le(), header.get_u16_le()));
+        at += (1 + header.get_u32_le() as usize) * PAGE;
+    }
+    pages
+}
+
+/// The levels of branches above the first leaf, from the last branch of the file down.
+fn branch_levels(file: &[u8]) -> usize {
+    let is_branch = |at: &usize| (&file[at + 8..]).get_u16_le() == BRANCH;
+    let root = pages(file).into_iter().map(|(at, ..)| at).rfind(is_branch);
+    let child = |at: &usize| Some((&file[at + 24..]).get_u64_le() as usize * PAGE).filter(is_branch);
+    std::iter::successors(root, child).count()
+}
+
+#[test]
+fn a_file_is_read_as_it_was_written() {
+    let mut levels_max = 0;
+    for seed in 0..60 {
+        let dice = &mut Prng::of(seed, NodeId(1));
+        let count = if seed < 10 { seed } else { dice.below(600) };
+        let entries = entries(dice, count, [1, 300, 3000][seed as usize % 3]);
+        let file = written(&entries, 1 + dice.below(50_000) as usize);
+        assert!(read(&file).unwrap() == entries, "seed {seed}");
+        assert!(pages(&file).iter().all(|(_, kind, count)| *kind != BRANCH || *count >= 2), "seed {seed}");
+        levels_max = levels_max.max(branch_levels(&file));
+    }
+    assert!(levels_max >= 4, "{levels_max}");
+}
+
+#[test]
+fn flipped_bytes_never_make_more_than_the_file_holds() {
+    let dice = &mut Prng::of(1, NodeId(1));
+    let mut file = written(&entries(dice, 40, 1500), PAGE);
+    let (pages, mut refused) = (pages(&file), 0);
+    for _ in 0..4000 {
+        // The beginning of a page has the numbers that the reader follows.
+        let at = pages[dice.below(pages.len() as u64) as usize].0 + dice.below(80) as usize;
+        let flipped = if dice.below(2) == 0 { 1 << dice.below(8) } else { dice.roll() as u8 };
+        file[at] ^= flipped;
+        match read(&file) {
+            Ok(found) => assert!(found.iter().map(|(_, value)| value.len()).sum::<usize>() < file.len()),
+            Err(error) => {
+                assert_eq!(error.kind(), io::ErrorKind::InvalidData, "byte {at}: {error}");
+                refused += 1;
+            }
+        }
+        file[at] ^= flipped;
+    }
+    assert!(refused > 1000, "{refused}");
+}
+
+#[test]
+fn a_file_that_was_cut_is_refused() {
+    let file = written(&entries(&mut Prng::of(2, NodeId(1)), 40, 1500), PAGE);
+    for length in (0..100).chain((0..file.len()).step_by(256)) {
+        assert_eq!(read(&file[..length]).unwrap_err().kind(), io::ErrorKind::InvalidData, "{length}");
+    }
+}
+
+#[test]
+fn a_branch_that_is_its_own_child_is_refused() {
+    let mut file = written(&entries(&mut Prng::of(3, NodeId(1)), 200, 1), PAGE);
+    let (at, ..) = pages(&file).into_iter().find(|(_, kind, _)| *kind == BRANCH).unwrap();
+    file[at + 24..at + 32].copy_from_slice(&((at / PAGE) as u64).to_le_bytes());
+    assert!(read(&file).unwrap_err().to_string().contains("is used twice"));
+}
+
+#[test]
+fn entries_that_share_their_bytes_are_refused() {
+    let entry = |key: &'static str, bytes| (Bytes::from(key), Bytes::from(vec![7; bytes]));
+    let mut file = written(&vec![entry("a", 0), entry("b", 3000)], PAGE);
+    let (at, ..) = pages(&file).into_iter().find(|(_, kind, count)| (*kind, *count) == (LEAF, 2)).unwrap();
+    file[at + 28..at + 32].copy_from_slice(&3000_u32.to_le_bytes());
+    assert!(read(&file).is_err());
+}

@@ -1,0 +1,130 @@
+//! [`Database`]: the state as etcd's buckets hold it.
+
+use std::iter;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordination::{Event, Export, Revision, Store};
+use prost::Message;
+
+use super::bolt::Bucket;
+use super::schema::{self, Lease, Place, Role, User};
+use crate::accounts::{Access, Accounts, Roster};
+use crate::member::signed;
+use crate::wire::permission::Type;
+use crate::wire::{KeyValue, Permission, UserAddOptions};
+
+type Entry = (Bytes, Bytes);
+
+/// The state as etcd's buckets hold it. Keys and values are encoded only when the writer comes to them.
+pub(super) struct Database {
+    pub(super) changes: Export,
+    revision: Revision,
+    /// All other buckets, which are small beside the keys.
+    others: Vec<(&'static str, Arc<[Entry]>)>,
+}
+
+impl Database {
+    pub(super) fn of(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
+        let (contents, roster) = (store.contents(), accounts.roster());
+        let compacted = Place { revision: contents.compacted(), ..Place::default() };
+        let compactions = schema::COMPACTIONS.into_iter().filter(|_| compacted.revision > Revision::ZERO);
+        let auth = vec![
+            entry(schema::AUTH_ENABLED, vec![u8::from(accounts.is_enabled())]),
+            entry(schema::AUTH_REVISION, accounts.revision().to_be_bytes().to_vec()),
+        ];
+        let mut others = vec![
+            (schema::META, compactions.map(|key| entry(key, compacted.encode())).collect()),
+            (schema::LEASES, leases(store)),
+            (schema::AUTH, auth),
+            (schema::USERS, users(&roster)),
+            (schema::ROLES, roles(&roster)),
+            (schema::CLUSTER, vec![entry(schema::CLUSTER_NAME, cluster.to_owned())]),
+        ];
+        others.extend(schema::OF_MEMBERS.map(|name| (name, Vec::new())));
+        let others = others.into_iter().map(|(name, entries)| (name, entries.into())).collect();
+        Self { changes: contents.export(), revision: contents.revision(), others }
+    }
+
+    pub(super) fn buckets(&self) -> Vec<Bucket> {
+        let others =
+            self.others.iter().cloned().map(|(name, entries)| {
+                Bucket::new(name, (0..entries.len()).map(move |at| entries[at].clone()))
+            });
+        others.chain([Bucket::new(schema::KEYS, keys(self.changes.clone(), self.revision))]).collect()
+    }
+}
+
+fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
+    (Bytes::copy_from_slice(key), value.into())
+}
+
+/// The changes at their places. etcd's tools take the revision from the last one: if an imported store has no change at its newest
+/// revision, the delete of a key without a name stands in.
+fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
+    let mut last = Place { revision: Revision::FIRST, ..Place::default() };
+    iter::from_fn(move || {
+        let (revision, is_delete, pair) = match changes.next() {
+            Some(event) => (event.now.mod_revision, event.is_delete, record(&event)),
+            None if last.revision < newest => (newest, true, KeyValue::default()),
+            None => return None,
+        };
+        let step = if revision == last.revision { last.step + 1 } else { 0 };
+        last = Place { revision, step, is_delete };
+        Some((last.encode(), pair.encode_to_vec().into()))
+    })
+}
+
+fn record(event: &Event) -> KeyValue {
+    let (pair, key) = (&event.now, event.now.key.clone());
+    if event.is_delete {
+        return KeyValue { key, ..KeyValue::default() };
+    }
+    KeyValue {
+        key,
+        create_revision: signed(pair.create_revision.0),
+        mod_revision: signed(pair.mod_revision.0),
+        version: signed(pair.version),
+        value: pair.value.clone(),
+        lease: pair.lease.map_or(0, |lease| lease.0),
+    }
+}
+
+fn leases(store: &Store) -> Vec<Entry> {
+    let leases = store.leases().filter_map(|id| {
+        let lease = Lease { id: id.0, ttl_seconds: signed(store.lease(id)?.ttl_seconds) };
+        Some(entry(&id.0.to_be_bytes(), lease.encode_to_vec()))
+    });
+    let mut leases: Vec<_> = leases.collect();
+    leases.sort(); // as bytes, the negative ids that etcd permits come last
+    leases
+}
+
+fn users(roster: &Roster) -> Vec<Entry> {
+    let users = roster.users.iter().map(|(name, (password, roles))| {
+        let user = User {
+            name: name.clone(),
+            password: password.clone().map(|hash| hash.0).unwrap_or_default(),
+            roles: roles.iter().cloned().collect(),
+            options: Some(UserAddOptions { no_password: password.is_none() }),
+        };
+        entry(name.as_bytes(), user.encode_to_vec())
+    });
+    users.collect()
+}
+
+fn roles(roster: &Roster) -> Vec<Entry> {
+    let roles = roster.roles.iter().map(|(name, permitted)| {
+        let permissions = permitted.iter().map(|((key, range_end), access)| {
+            let kind = match access {
+                Access::Read => Type::Read,
+                Access::Write => Type::Write,
+                Access::ReadWrite => Type::Readwrite,
+            };
+            Permission { perm_type: kind.into(), key: key.clone(), range_end: range_end.clone() }
+        });
+        let role = Role { name: name.clone(), permissions: permissions.collect() };
+        entry(name.as_bytes(), role.encode_to_vec())
+    });
+    roles.collect()
+}

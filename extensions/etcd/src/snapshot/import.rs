@@ -1,0 +1,169 @@
+//! [`Imported`]: the state that etcd's buckets hold. It depends on nothing but the file, so every member begins with the same.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek};
+
+use coordination::{Import, KeyValue, LeaseId, Revision, Store};
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+use super::bolt::Reader;
+use super::schema::{self, Lease, Place, Role, User};
+use super::{damaged, foreign, unfit};
+use crate::accounts::{Access, Accounts, Hidden, Roster};
+use crate::state::State;
+use crate::wire;
+use crate::wire::permission::Type;
+
+/// The state that etcd's buckets hold.
+pub(super) struct Imported {
+    pub(super) state: State,
+    /// The name of the cluster, if it was one of ours.
+    pub(super) cluster: Option<String>,
+    /// What the operator should know.
+    pub(super) notes: Vec<String>,
+}
+
+impl Imported {
+    /// `hash` is that of the whole database.
+    pub(super) fn read(mut reader: Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Self> {
+        if !reader.has(schema::KEYS) || !reader.has(schema::META) {
+            return Err(foreign());
+        }
+        let (mut state, mut notes, mut cluster) = (State::default(), Vec::new(), None);
+        state.store = store(&mut reader, &mut notes)?;
+        state.accounts = accounts(&mut reader, hash, &mut notes)?.into();
+        reader.read(schema::CLUSTER, |key, value| {
+            if key == schema::CLUSTER_NAME {
+                cluster = String::from_utf8(value.to_vec()).ok();
+            }
+            Ok(())
+        })?;
+        Ok(Self { state, cluster, notes })
+    }
+}
+
+fn decode<M: Message + Default>(what: &str, record: &[u8]) -> io::Result<M> {
+    M::decode(record).map_err(|error| damaged(format!("{what} cannot be read ({error})")))
+}
+
+fn place(bytes: &[u8]) -> io::Result<Place> {
+    Place::decode(bytes).ok_or_else(|| damaged("a revision cannot be read"))
+}
+
+/// The oldest revision that can be read. Clients were told of a compaction as soon as it was scheduled, and etcd may have begun with it.
+fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
+    let mut compacted = Revision::ZERO;
+    reader.read(schema::META, |key, value| {
+        if schema::COMPACTIONS.contains(&key) {
+            compacted = compacted.max(place(value)?.revision);
+        } else if key == schema::STORAGE_VERSION && !value.is_empty() && !value.starts_with(b"3.") {
+            let version = value[..value.len().min(20)].escape_ascii();
+            return Err(unfit(format!("it is of etcd {version}, and this program reads those of etcd 3")));
+        }
+        Ok(())
+    })?;
+    Ok(compacted)
+}
+
+fn store(reader: &mut Reader<impl Read + Seek>, notes: &mut Vec<String>) -> io::Result<Store> {
+    let compacted = compacted(reader)?;
+    let (mut import, mut newest, mut leases) = (Import::new(compacted), Revision::ZERO, 0);
+    reader.read(schema::LEASES, |_, record| {
+        let Lease { id, ttl_seconds } = decode("a lease", record)?;
+        import.lease(LeaseId(id), ttl_seconds.try_into().unwrap_or(0));
+        leases += 1;
+        Ok(())
+    })?;
+    reader.read(schema::KEYS, |at, record| {
+        let Place { revision, is_delete, .. } = place(at)?;
+        let pair: wire::KeyValue = decode("a key", record)?;
+        newest = revision;
+        let imported = match (pair.key.is_empty(), is_delete) {
+            // It only moves the revision, as after `etcdutl snapshot restore --bump-revision`.
+            (true, _) => Ok(()),
+            (false, true) => import.delete(pair.key, revision),
+            (false, false) => import.put(put_at(revision, pair)?),
+        };
+        imported.map_err(|failure| damaged(failure.0))
+    })?;
+    let store = import.finish(newest);
+    let (oldest, added) = (store.contents().compacted(), store.leases().count().saturating_sub(leases));
+    if oldest > compacted {
+        notes.push(format!("its history has gaps, so it was compacted at revision {oldest}"));
+    }
+    if added > 0 {
+        notes.push(format!(
+            "its keys name {added} leases that it lacks; these now last until they are revoked"
+        ));
+    }
+    Ok(store)
+}
+
+fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
+    let numbers = [pair.create_revision, pair.mod_revision, pair.version];
+    let [create, modified, version] = numbers.map(|number| u64::try_from(number).unwrap_or(0));
+    if modified != revision.0 || !(1..=modified).contains(&create) || version == 0 {
+        return Err(damaged(format!(
+            "a key of revision {revision} has revisions or a version that cannot be"
+        )));
+    }
+    let (create_revision, lease) = (Revision(create), Some(LeaseId(pair.lease)).filter(|id| id.0 != 0));
+    Ok(KeyValue { key: pair.key, value: pair.value, create_revision, mod_revision: revision, version, lease })
+}
+
+fn accounts(
+    reader: &mut Reader<impl Read + Seek>,
+    hash: &[u8],
+    notes: &mut Vec<String>,
+) -> io::Result<Accounts> {
+    let (mut is_enabled, mut revision, mut roster) = (false, 0, Roster::default());
+    reader.read(schema::AUTH, |key, value| {
+        let unreadable = || damaged("the state of authentication cannot be read");
+        match (key, value) {
+            (schema::AUTH_ENABLED, [flag @ (0 | 1)]) => is_enabled = *flag == 1,
+            (schema::AUTH_ENABLED, _) => return Err(unreadable()),
+            (schema::AUTH_REVISION, _) => {
+                let number = value.try_into().ok().map(i64::from_be_bytes);
+                revision = number.and_then(|number| u64::try_from(number).ok()).ok_or_else(unreadable)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    // The file's hash may be published beside it. The random salts in the hashes of passwords keep the key of tokens secret.
+    let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
+    reader.read(schema::USERS, |_, record| {
+        key.update(record);
+        let User { name, password, roles, options } = decode("a user", record)?;
+        let has_password = !password.is_empty() && !options.is_some_and(|options| options.no_password);
+        roster.users.insert(name, (has_password.then_some(Hidden(password)), roles.into_iter().collect()));
+        Ok(())
+    })?;
+    reader.read(schema::ROLES, |_, record| {
+        let Role { name, permissions } = decode("a role", record)?;
+        let mut permitted = BTreeMap::new();
+        for permission in permissions {
+            let access = match Type::try_from(permission.perm_type).map_err(damaged)? {
+                Type::Read => Access::Read,
+                Type::Write => Access::Write,
+                Type::Readwrite => Access::ReadWrite,
+            };
+            // etcd may list a range twice, and then permits both.
+            let listed = permitted.entry((permission.key, permission.range_end)).or_insert(access);
+            if *listed != access {
+                *listed = Access::ReadWrite;
+            }
+        }
+        roster.roles.insert(name, permitted);
+        Ok(())
+    })?;
+    if is_enabled && roster.users.values().all(|(password, _)| password.is_none()) {
+        let note = "no user has a password, so the key of tokens can be guessed; before one gets a password, make a \
+                    new key with `etcdctl auth disable` and `etcdctl auth enable`";
+        notes.push(note.to_owned());
+    }
+    let key = is_enabled.then(|| Hidden(<[u8; 32]>::from(key.finalize())));
+    Accounts::of(roster, revision, key)
+        .map_err(|_| damaged("requests need a user, but there is no user root with the role root"))
+}

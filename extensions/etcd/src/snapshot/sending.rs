@@ -1,0 +1,73 @@
+//! Sends a snapshot as fast as the client takes it. While the client takes nothing, no thread waits for it.
+
+use bytes::Bytes;
+use futures::{Stream, stream};
+use quorate::ReadLevel;
+use sha2::{Digest, Sha256};
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
+
+use super::bolt::Writer;
+use super::export::Database;
+use crate::member::Member;
+use crate::state::State;
+use crate::status::{of_account, too_many_requests};
+use crate::wire::SnapshotResponse;
+
+/// The bytes of one message, as in etcd.
+const MESSAGE_BYTES: usize = 32 << 10;
+/// How much a thread writes in one turn.
+const TURN_BYTES: usize = 512 << 10;
+/// A snapshot takes the room of a list for the keys that it sorts, but for no more than these: so there is room for one of any store.
+const COUNTED_KEYS_MAX: usize = 8_000_000;
+
+struct Sending {
+    member: Member,
+    /// The database and the hash of what was written of it, until that hash is on its way.
+    writing: Option<(Writer, Sha256)>,
+    unsent: Bytes,
+    /// What is still to be sent of the database.
+    remaining_bytes: u64,
+    _room: OwnedSemaphorePermit,
+}
+
+/// A snapshot of a linearizable state, in messages, if the caller is an administrator.
+pub(crate) async fn pieces(
+    member: Member,
+) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
+    let look = |state: &State| (state.store.clone(), state.accounts.clone());
+    let (store, accounts) = member.read(ReadLevel::Linearizable, look).await?;
+    accounts.check_root(member.caller()).map_err(of_account)?;
+    let asked = member.clone();
+    let prepare = move || {
+        let database = Database::of(&store, &accounts, asked.node().cluster().as_str());
+        let room = asked.room_to_list(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
+        Some((Writer::new(|| database.buckets()), room))
+    };
+    let (writer, room) = member.searches().run(prepare).await?.ok_or_else(too_many_requests)?;
+    let (remaining_bytes, writing) = (writer.file_bytes(), Some((writer, Sha256::new())));
+    let sending = Sending { member, writing, unsent: Bytes::new(), remaining_bytes, _room: room };
+    Ok(stream::try_unfold(sending, Sending::next))
+}
+
+impl Sending {
+    async fn next(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
+        if self.unsent.is_empty() {
+            let Some((mut writer, mut hash)) = self.writing.take() else { return Ok(None) };
+            if self.remaining_bytes == 0 {
+                self.unsent = Bytes::copy_from_slice(&hash.finalize());
+            } else {
+                let write = move || {
+                    let pages = writer.piece(TURN_BYTES);
+                    hash.update(&pages);
+                    (Bytes::from(pages), Some((writer, hash)))
+                };
+                (self.unsent, self.writing) = self.member.searches().run(write).await?;
+            }
+        }
+        let blob = self.unsent.split_to(self.unsent.len().min(MESSAGE_BYTES));
+        let remaining_bytes = self.remaining_bytes.saturating_sub(blob.len() as u64);
+        self.remaining_bytes = remaining_bytes;
+        Ok(Some((SnapshotResponse { remaining_bytes, blob, ..SnapshotResponse::default() }, self)))
+    }
+}

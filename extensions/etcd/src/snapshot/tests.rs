@@ -1,0 +1,249 @@
+//! States come back from snapshots as they were, also from the shapes that only etcd's have.
+
+use std::io::Cursor;
+
+use bytes::Bytes;
+use consensus_api::Prng;
+use coordination::{Command, Delete, Event, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction};
+use prost::Message;
+use quorate::{
+    ApplyContext, BackupInfo, Index, LocalNetwork, LogTime, MemoryLog, NewCluster, Node, NodeId, Raft,
+    Snapshot, StateMachine, restore_backup,
+};
+use sha2::{Digest, Sha256};
+
+use super::bolt::{Bucket, Reader, Writer};
+use super::export::Database;
+use super::import::Imported;
+use super::schema::{self, Place};
+use super::*;
+use crate::accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
+use crate::state::{self, State};
+use crate::wire::KeyValue;
+
+const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
+
+/// A state with accounts, after so many random commands.
+fn random_state(seed: u64, commands: u64) -> State {
+    let (mut state, dice) = (State::default(), &mut Prng::of(seed, NodeId(1)));
+    for _ in 0..commands {
+        let (key, lease) = (format!("k{}", dice.below(20)), LeaseId(1 + dice.below(3).cast_signed()));
+        let put = Put::new(key.clone(), vec![7; dice.below(3000) as usize]);
+        let command = match dice.below(12) {
+            0 => Command::Grant { lease: Some(lease), ttl_seconds: 100 + dice.below(100) },
+            1 => Command::Revoke(lease),
+            2 => Command::Compact(Revision(dice.below(state.store.contents().revision().0 + 1))),
+            3 => Command::Transaction(Transaction::new().then(Delete::new(KeyRange::prefix(key)))),
+            4 | 5 => Command::Transaction(Transaction::new().then(put.lease(lease))),
+            6 => Command::Transaction(Transaction::new().then(put).then(Put::new("also", ""))),
+            _ => Command::Transaction(Transaction::new().then(put)),
+        };
+        let _ = state.apply(AT, command.into());
+    }
+    let (root, ann, role) = (|| "root".to_owned(), || "ann".to_owned(), || "r".to_owned());
+    for change in [
+        AccountChange::AddUser { name: root(), password: None },
+        AccountChange::GrantRole { user: root(), role: root() },
+        AccountChange::AddUser { name: ann(), password: Some(Hidden(format!("hash {seed}"))) },
+        AccountChange::AddRole { name: role() },
+        AccountChange::Permit { role: role(), key: "a".into(), range_end: "c".into(), access: Access::Read },
+        AccountChange::GrantRole { user: ann(), role: role() },
+        AccountChange::Enable { key: Hidden([7; 32]) },
+    ] {
+        state.apply(AT, state::Command::Account(Caller::Server, change)).unwrap();
+    }
+    state
+}
+
+fn database(state: &State) -> Vec<u8> {
+    let database = Database::of(&state.store, &state.accounts, "old");
+    Writer::new(|| database.buckets()).piece(usize::MAX)
+}
+
+fn with_hash(mut file: Vec<u8>) -> Vec<u8> {
+    let hash = Sha256::digest(&file);
+    file.extend_from_slice(&hash);
+    file
+}
+
+fn changes(state: &State) -> Vec<Event> {
+    state.store.contents().export().collect()
+}
+
+/// Imports a database, and sees that the state survives a member's own snapshot.
+fn imported(database: &[u8]) -> io::Result<Imported> {
+    let imported = Imported::read(Reader::open(Cursor::new(database), database.len() as u64)?, b"hash")?;
+    let (mut bytes, mut restored) = (Vec::new(), State::default());
+    imported.state.snapshot().write_to(&mut bytes).unwrap();
+    restored.restore(&mut &bytes[..]).unwrap();
+    assert_eq!((restored.digest(), changes(&restored)), (imported.state.digest(), changes(&imported.state)));
+    Ok(imported)
+}
+
+#[test]
+fn a_state_comes_back_with_history_leases_and_accounts() {
+    for seed in 0..40 {
+        let state = random_state(seed, 4 * seed);
+        let Imported { state: back, cluster, notes } = imported(&database(&state)).unwrap();
+        assert_eq!((cluster.as_deref(), notes.len()), (Some("old"), 0), "seed {seed}");
+        assert_eq!((back.store.digest(), changes(&back)), (state.store.digest(), changes(&state)), "{seed}");
+        for lease in state.store.leases() {
+            assert_eq!(back.store.lease(lease).unwrap().keys, state.store.lease(lease).unwrap().keys);
+        }
+        assert_eq!(back.accounts.roster(), state.accounts.roster());
+        assert_eq!((back.accounts.revision(), back.accounts.is_enabled()), (state.accounts.revision(), true));
+    }
+    let empty = imported(&database(&State::default())).unwrap().state;
+    assert_eq!((empty.digest(), empty.accounts.is_untouched()), (State::default().digest(), true));
+}
+
+#[test]
+fn the_key_of_tokens_depends_on_passwords_and_opens_no_account_without_one() {
+    let accounts = |seed| imported(&database(&random_state(seed, 0))).unwrap().state.accounts;
+    assert_eq!(accounts(1).key(), accounts(1).key());
+    assert_ne!(accounts(1).key(), accounts(2).key());
+    let root = Caller::Password { user: "root".to_owned(), since: accounts(1).revision() };
+    assert_eq!(accounts(1).check_root(&root), Err(AccountRefusal::InvalidToken));
+}
+
+/// A revision, a key, and its creation and version; a version of 0 is a tombstone.
+type Record = (u64, &'static str, i64, i64);
+
+/// A database as etcd leaves it, with the compactions that it has finished and scheduled. The key "leased" names a lease that is not there.
+fn of_etcd(compactions: [u64; 2], records: &[Record]) -> Imported {
+    let place = |revision, step, is_delete| Place { revision: Revision(revision), step, is_delete }.encode();
+    let keys = (0..).zip(records).map(|(step, &(revision, key, create_revision, version))| {
+        let (mod_revision, lease) = (revision.cast_signed(), if key == "leased" { -5 } else { 0 });
+        let pair =
+            KeyValue { key: key.into(), create_revision, mod_revision, version, value: "v".into(), lease };
+        (place(revision, step, version == 0), Bytes::from(pair.encode_to_vec()))
+    });
+    let keys: Vec<_> = keys.collect();
+    let meta = [0, 1].map(|at| (Bytes::from(schema::COMPACTIONS[at]), place(compactions[at], 0, false)));
+    let buckets = || {
+        let (keys, meta) = (keys.clone().into_iter(), meta.clone().into_iter());
+        vec![Bucket::new(schema::KEYS, keys), Bucket::new(schema::META, meta)]
+    };
+    let first = imported(&Writer::new(buckets).piece(usize::MAX)).unwrap();
+    let again = imported(&database(&first.state)).unwrap().state;
+    assert_eq!((again.digest(), changes(&again)), (first.state.digest(), changes(&first.state)));
+    first
+}
+
+/// The oldest and the newest revision.
+fn span(imported: &Imported) -> (u64, u64) {
+    let contents = imported.state.store.contents();
+    (contents.compacted().0, contents.revision().0)
+}
+
+fn versions_at(imported: &Imported, revision: u64) -> Vec<u64> {
+    let query = RangeQuery::new(KeyRange::all()).at(Revision(revision));
+    imported.state.store.contents().range(&query).unwrap().pairs.iter().map(|pair| pair.version).collect()
+}
+
+#[test]
+fn changes_at_the_compaction_need_no_predecessors() {
+    let found = of_etcd([9, 9], &[(4, "a", 2, 2), (9, "b", 3, 5), (9, "c", 0, 0), (10, "b", 3, 6)]);
+    assert_eq!((span(&found), found.notes.len()), ((9, 10), 0));
+    assert_eq!((versions_at(&found, 9), versions_at(&found, 10)), (vec![2, 5], vec![2, 6]));
+    assert!(changes(&found.state)[2].is_delete);
+}
+
+#[test]
+fn the_revision_does_not_go_back_when_its_change_is_gone() {
+    assert_eq!(span(&of_etcd([9, 9], &[(4, "a", 2, 2)])), (9, 9));
+    assert_eq!(span(&of_etcd([3, 9], &[(4, "a", 2, 2)])), (9, 9), "the compaction was under way");
+    assert_eq!(span(&of_etcd([0, 0], &[(2, "a", 2, 1), (1000, "", 0, 1)])), (1000, 1000), "it was bumped");
+}
+
+#[test]
+fn what_a_compaction_under_way_has_left_is_dropped() {
+    let found = of_etcd([0, 7], &[(3, "a", 0, 0), (4, "b", 2, 2), (5, "b", 0, 0), (8, "a", 8, 1)]);
+    assert_eq!((span(&found), versions_at(&found, 7), versions_at(&found, 8)), ((7, 8), vec![], vec![1]));
+}
+
+#[test]
+fn history_begins_behind_its_last_gap() {
+    let found = of_etcd([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 2), (7, "a", 2, 3), (8, "b", 8, 1)]);
+    assert_eq!((span(&found), versions_at(&found, 6), versions_at(&found, 8)), ((6, 8), vec![2], vec![3, 1]));
+    assert!(found.notes[0].contains("compacted at revision 6"));
+    let found = of_etcd([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 7), (4, "a", 2, 8)]);
+    assert_eq!((span(&found), versions_at(&found, 3)), ((3, 4), vec![7]));
+}
+
+#[test]
+fn a_key_whose_lease_is_missing_stays() {
+    let found = of_etcd([0, 0], &[(2, "leased", 2, 1)]);
+    let lease = found.state.store.lease(LeaseId(-5)).unwrap();
+    assert_eq!((lease.keys, lease.ttl_seconds > 1 << 30), (vec![Bytes::from("leased")], true));
+    assert!(found.notes[0].contains("leases that it lacks"));
+}
+
+#[test]
+fn flipped_bytes_give_a_refusal_or_a_sound_state() {
+    let (mut file, dice) = (database(&random_state(5, 12)), &mut Prng::of(1, NodeId(1)));
+    let telling: Vec<_> = (0..file.len()).filter(|at| ![0, 7].contains(&file[*at])).collect();
+    for _ in 0..2000 {
+        let (at, flipped) = (telling[dice.below(telling.len() as u64) as usize], 1_u8 << dice.below(8));
+        file[at] ^= flipped;
+        if let Err(error) = imported(&file) {
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "byte {at}: {error}");
+        }
+        file[at] ^= flipped;
+    }
+}
+
+fn backup_of(file: &[u8]) -> io::Result<Vec<u8>> {
+    let mut backup = Vec::new();
+    snapshot_to_backup(Cursor::new(file), &mut backup).map(|_| backup)
+}
+
+#[test]
+fn a_refusal_names_its_cause() {
+    let file = with_hash(database(&random_state(1, 10)));
+    let mut flipped = file.clone();
+    flipped[3000] ^= 1;
+    let other = Writer::new(|| vec![Bucket::new("other", std::iter::empty())]).piece(usize::MAX);
+    for (file, cause) in [
+        (&flipped[..], "SHA-256"),
+        (&file[..file.len() - 1], "ends early"),
+        (&file[..file.len() - 512], "ends early"),
+        (&backup::MAGIC[..], "ends early"),
+        (&[][..], "no snapshot"),
+        (&[1; 544][..], "no snapshot"),
+        (&other[..], "no snapshot"),
+    ] {
+        let refusal = backup_of(file).unwrap_err().to_string();
+        assert!(refusal.contains(cause), "{cause}: {refusal}");
+    }
+}
+
+async fn restored(backup: Vec<u8>) -> State {
+    let new = NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] };
+    let (backup, log) = (Cursor::new(backup), (NodeId(1), MemoryLog::new()));
+    restore_backup::<Raft, _>("old", backup, &new, log, State::default()).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_file_gives_the_same_backup_each_time_and_quorate_restores_it() {
+    let mut state = random_state(3, 50);
+    let long = Command::Transaction(Transaction::new().then(Put::new("long", vec![1; 1 << 20])));
+    state.apply(AT, state::Command::As(Caller::Server, long)).unwrap();
+    let backup = backup_of(&with_hash(database(&state))).unwrap();
+    assert!(backup == backup_of(&database(&state)).unwrap());
+    let info = BackupInfo::read(Cursor::new(backup.clone())).await.unwrap();
+    assert_eq!(info.version.machine, state.machine_version());
+    assert_eq!(restored(backup).await.store.digest(), state.store.digest());
+}
+
+#[tokio::test]
+async fn a_file_of_the_earlier_format_is_restored() {
+    let builder = Node::builder("old", 1, [1], random_state(4, 20)).engine::<Raft>();
+    let node = builder.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let mut file = Vec::new();
+    node.backup(&mut file).await.unwrap();
+    let padding = (file.len() + 2).next_multiple_of(512) - file.len();
+    file.resize(file.len() + padding - 2, 0);
+    file.extend((padding as u16).to_le_bytes());
+    assert_eq!(restored(backup_of(&with_hash(file)).unwrap()).await.digest(), random_state(4, 20).digest());
+}

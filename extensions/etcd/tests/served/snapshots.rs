@@ -1,0 +1,96 @@
+//! A snapshot is saved, and new clusters begin with it.
+
+use std::fs;
+
+use quorate_etcd::wire::{
+    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
+    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, CompactionRequest,
+    CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse,
+};
+use tempfile::TempDir;
+use tonic::Code;
+
+use crate::processes::Cluster;
+
+const LEASE: i64 = 7;
+
+async fn log_in(cluster: &mut Cluster) {
+    let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
+    let answer: AuthenticateResponse = cluster.call(1, "Auth/Authenticate", log_in).await.unwrap();
+    cluster.token = Some(answer.token);
+}
+
+/// Gives a cluster history since a compaction, a long value with a lease, and a user. Returns the oldest and the newest revision.
+async fn fill(cluster: &mut Cluster) -> (i64, i64) {
+    let mut compacted = 0;
+    for key in ["a", "b", "a"] {
+        compacted = cluster.put(1, key.to_owned()).await;
+    }
+    let compact = CompactionRequest { revision: compacted, physical: false };
+    cluster.call::<_, CompactionResponse>(1, "KV/Compact", compact).await.unwrap();
+    let grant = LeaseGrantRequest { ttl: 600, id: LEASE };
+    cluster.call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant).await.unwrap();
+    let value = vec![1; 700_000].into();
+    let put = PutRequest { key: "leased".into(), value, lease: LEASE, ..PutRequest::default() };
+    cluster.call::<_, PutResponse>(1, "KV/Put", put).await.unwrap();
+    let newest = cluster.put(1, "b".to_owned()).await;
+    let root = || "root".to_owned();
+    let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
+    cluster.call::<_, AuthUserAddResponse>(1, "Auth/UserAdd", add).await.unwrap();
+    let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
+    cluster.call::<_, AuthUserGrantRoleResponse>(1, "Auth/UserGrantRole", grant).await.unwrap();
+    cluster.call::<_, AuthEnableResponse>(1, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+    (compacted, newest)
+}
+
+fn everything_at(revision: i64) -> RangeRequest {
+    RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() }
+}
+
+#[tokio::test]
+async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
+    let mut old = Cluster::start("raft").await;
+    let (compacted, newest) = fill(&mut old).await;
+    assert!(old.snapshot(2).await.is_err(), "only an administrator gets one");
+    log_in(&mut old).await;
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("backup.db");
+    fs::write(&file, old.snapshot(2).await.unwrap()).unwrap();
+
+    for engine in ["raft", "multi-paxos", "paxos"] {
+        let mut new = Cluster::before_its_start(engine);
+        assert!(new.restore(1, &file).unwrap_err().contains("another --initial-cluster-token"));
+        new.name = "restored";
+        for id in 1..=3 {
+            new.restore(id, &file).unwrap();
+            new.spawn(id, "new");
+        }
+        let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
+        assert_eq!(refused.message(), "etcdserver: user name is empty");
+        // All members take the token of the first, so they have derived the same key.
+        log_in(&mut new).await;
+        for (id, revision) in (1..=3).zip(compacted..=newest) {
+            let was: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
+            let is: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();
+            assert!(is.kvs == was.kvs, "{engine}: revision {revision}");
+        }
+        let gone = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(compacted - 1)).await;
+        assert_eq!(gone.unwrap_err().code(), Code::OutOfRange);
+        assert!(new.put(2, "c".to_owned()).await > newest);
+        let revoke = LeaseRevokeRequest { id: LEASE };
+        new.call::<_, LeaseRevokeResponse>(3, "Lease/LeaseRevoke", revoke).await.unwrap();
+        assert_eq!(new.value(1, "leased".to_owned()).await, None);
+    }
+}
+
+#[test]
+fn a_foreign_file_is_refused_and_leaves_no_folder() {
+    let (cluster, folder) = (Cluster::before_its_start("raft"), TempDir::new().unwrap());
+    let file = folder.path().join("notes.txt");
+    fs::write(&file, "no snapshot").unwrap();
+    for _ in 0..2 {
+        let refusal = cluster.restore(1, &file).unwrap_err();
+        assert!(refusal.contains("notes.txt: it is no snapshot of etcd or quorate-etcd; give"), "{refusal}");
+    }
+}
