@@ -28,7 +28,7 @@
 //!     b.propose(40).await?; // any node takes any request
 //!     let total = c.read(|counter| counter.0).await?; // linearizable
 //!     assert_eq!(total, 42);
-//!     println!("the counter stands at {total}");
+//!     println!("the counter is {total}");
 //!     Ok(())
 //! }
 //! # #[cfg(not(feature = "__engine"))]
@@ -48,7 +48,7 @@
 //! | `Client` | commands that are carried out exactly once, from other machines |
 //! | `ClientListener` | where a member takes them |
 //!
-//! Who writes an engine, a storage or a transport finds what belongs to it in [`engine`], [`storage`] and [`transport`].
+//! The author of an engine, a storage or a transport finds what belongs to it in [`engine`], [`storage`] and [`transport`].
 //!
 //! The same over TCP with files is two builder calls more: see [`Node::builder`] and `examples/counter_tcp.rs`.
 //!
@@ -253,7 +253,7 @@ pub struct NoEngine;
 /// | [`propose`](node::Node::propose), [`propose_batch`](node::Node::propose_batch) | carry out a command, or several together |
 /// | [`read`](node::Node::read), [`read_at`](node::Node::read_at) | read the state, linearizable or at another [`ReadLevel`] |
 /// | [`status`](node::Node::status), [`watch`](node::Node::watch), [`upgrade`](node::Node::upgrade) | its state, now and as it changes |
-/// | [`wait_for_leader`](node::Node::wait_for_leader), [`transfer_leadership`](node::Node::transfer_leadership) | who leads |
+/// | [`wait_for_leader`](node::Node::wait_for_leader), [`transfer_leadership`](node::Node::transfer_leadership) | the leader |
 /// | [`add_learner`](node::Node::add_learner), [`promote`](node::Node::promote), [`remove`](node::Node::remove), [`set_address`](node::Node::set_address) | the members |
 /// | [`backup`](node::Node::backup), [`take_snapshot`](node::Node::take_snapshot), [`shutdown`](node::Node::shutdown) | |
 ///

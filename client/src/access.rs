@@ -89,7 +89,7 @@ impl ClientAccess {
         Self { tls: Some(tls), ..self }
     }
 
-    /// Whether everybody who reaches the listener can do this.
+    /// Whether every client that reaches the listener can do this.
     pub(crate) fn is_open_to(&self, permission: Permission) -> bool {
         self.of_strangers() >= Some(permission)
     }

@@ -204,7 +204,7 @@ mod tests {
         [client, listener.accept().await.unwrap().0].map(Socket::Plain)
     }
 
-    /// What the client is told, and what the member lets it do.
+    /// The answer to the client, and the permission that the member grants it.
     async fn greet(
         access: &ClientAccess,
         credentials: &ClientCredentials,

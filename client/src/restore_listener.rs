@@ -85,7 +85,8 @@ impl AsyncRead for BackupUpload {
         let read = Pin::new(&mut self.from).poll_read(cx, bytes);
         let has_ended = matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && room > 0;
         if has_ended && !self.is_complete.load(Acquire) {
-            // The operator is told that the backup has not arrived, so no node may begin with it, even if no byte is missing.
+            // The listener reports to the operator that the backup has not arrived, so no node may begin with it, even if no byte is
+            // missing.
             let problem = "the connection to the operator broke before the end";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, problem)));
         }
@@ -116,7 +117,7 @@ impl RestoreListener {
         let address = listener.local_addr()?;
         if access.is_open_to(Permission::Administer) && !address.ip().to_canonical().is_loopback() {
             tracing::warn!(
-                "operators need neither secret nor certificate at {address}: whoever reaches it can give this node its state; set one with `ClientAccess`"
+                "operators need neither secret nor certificate at {address}: any client that reaches it can give this node its state; set one with `ClientAccess`"
             );
         }
         let (found, uploads) = mpsc::channel(1);
@@ -140,7 +141,7 @@ impl RestoreListener {
 
     /// Waits for a backup of the cluster `old`, and begins the log of `node`, one of the new cluster's initial `members`, with it. Returns the
     /// state machine with which to start the node. `open_log` and `machine` are called for each backup that is sent: if
-    /// [`restore_backup`] refuses it, the operator is told why, and may try again.
+    /// [`restore_backup`] refuses it, the operator receives the reason, and may try again.
     pub async fn begin<E: Engine, S: StateMachine, L: LogStorage>(
         self,
         old: &str,
@@ -157,7 +158,7 @@ impl RestoreListener {
     }
 
     /// Gives each backup that is sent to `restore`, which calls [`restore_backup`], until one is restored. The
-    /// operator is told the outcome, and may try again after a refusal.
+    /// operator receives the outcome, and may try again after a refusal.
     pub async fn restore<T>(
         mut self,
         mut restore: impl AsyncFnMut(BackupUpload) -> Result<T, BackupError>,

@@ -79,7 +79,7 @@ impl ElectionTimers {
     }
 
     /// An election is due. Returns whether it is an early one. It begins with a pre-vote that **all** other voters must grant: a leader that
-    /// lives, and has not reached this member yet, does not. The usual timeout continues.
+    /// is alive, and has not reached this member yet, does not. The usual timeout continues.
     pub fn take_early(&mut self) -> bool {
         self.early.take().is_some() && self.now < self.election
     }

@@ -37,7 +37,7 @@ impl MembershipChange {
     pub const ENDING: Refusal = Refusal::NotYet(IS_UNDER_WAY);
     /// Refused, because the engine itself decides how long the former voters have a say.
     pub const OUTGOING: Refusal =
-        Refusal::Invalid("a membership is asked for without outgoing voters; who they are is known");
+        Refusal::Invalid("a membership is asked for without outgoing voters; the leader knows them");
 
     /// Checks a requested membership by itself.
     ///

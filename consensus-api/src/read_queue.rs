@@ -1,7 +1,7 @@
 //! [`ReadQueue`]: the linearizable reads that a leader has not answered yet, and the proof that it still led when they began (Ongaro's
 //! thesis, section 6.4).
 //!
-//! Each engine decides which quorum must answer. How the answers are told apart, and which reads they confirm, is common to all.
+//! Each engine decides which quorum must answer. How the answers are distinguished, and which reads they confirm, is common to all.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -13,7 +13,7 @@ pub struct Time(pub u64);
 impl Time {
     /// The clock's arbitrary start.
     pub const ZERO: Self = Self(0);
-    /// Later than any real moment; stands for never.
+    /// Later than any real moment; it means never.
     pub const MAX: Self = Self(u64::MAX);
 
     /// The time since `earlier`; zero if `earlier` is not earlier.

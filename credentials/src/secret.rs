@@ -40,9 +40,9 @@ pub struct Key(Arc<[u8; KEY_BYTES]>);
 /// The side of a connection that proves. The proofs of the two sides differ, so that none can be reflected.
 #[derive(Clone, Copy, Debug)]
 pub enum Side {
-    /// Who dialled.
+    /// The side that dialled.
     Caller,
-    /// Who accepted.
+    /// The side that accepted.
     Called,
 }
 

@@ -17,7 +17,7 @@ pub enum ReadLevel {
     /// The same, but the leader may answer from its lease, without a round. That is as good as the bound on the drift of clocks that the
     /// engine was given. An engine that holds no lease answers as for [`Linearizable`](Self::Linearizable).
     ///
-    /// A machine may stand still without its clocks noticing: a virtual one that is suspended, migrated or restored from a snapshot while
+    /// A machine may be paused without its clocks noticing: a virtual one that is suspended, migrated or restored from a snapshot while
     /// it runs, and FreeBSD or NetBSD when they sleep. A leader there would use a lease that has expired for the others, and answer with an
     /// outdated state. Give the engine no lease on any member that may run on such a machine. A process that is stopped alone (`SIGSTOP`, a
     /// debugger, a frozen container) does no harm, nor does Linux, macOS or Windows when it sleeps.

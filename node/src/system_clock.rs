@@ -20,7 +20,7 @@ pub struct SystemClock {
     origin: UnhashedTime,
 }
 
-/// The standard library's `Instant` stands still while Linux or macOS sleeps.
+/// The standard library's `Instant` is paused while Linux or macOS sleeps.
 #[cfg(unix)]
 mod waking {
     use std::time::Duration;
@@ -83,7 +83,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// Waits by tokio's clock, which may stand still while the machine sleeps. Then it fires late, by no more than the rest of the wait. A task
+/// Waits by tokio's clock, which may be paused while the machine sleeps. Then it fires late, by no more than the rest of the wait. A task
 /// that is woken earlier by anything else looks at [`Clock::now`].
 struct SystemTimer {
     origin: UnhashedTime,

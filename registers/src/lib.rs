@@ -36,8 +36,8 @@
 //!
 //! Only one node at a time can be replaced in this way. If a second one loses its disk before the first has its registers back, neither
 //! can return: as long as the others are a majority they continue, and their values can be copied to registers of another name. Nodes
-//! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be told from the disk
-//! itself, and must never be used: start with an empty one instead.
+//! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be distinguished from
+//! the disk itself, and must never be used: start with an empty one instead.
 
 mod config;
 mod driver;

@@ -33,7 +33,7 @@
 //! IDENTITY                  cluster, node, engine, store id, format version; written once
 //! PLACE                     tells a copied folder from the original
 //! 0000000000000001.wal      segments, oldest first: batches of changes, each under checksums
-//! 0000000000000002.wal      the last one is written; one more may stand ready
+//! 0000000000000002.wal      the last one is written; one more may be a spare
 //! snapshots/….snap           the newest snapshot
 //! ```
 //!

@@ -1,5 +1,5 @@
-//! Recovery: reads all segments of a log, and validates or refuses their content. See [`scan`](crate::scan) for how a torn write is told
-//! from damage. Nothing is changed before everything is validated.
+//! Recovery: reads all segments of a log, and validates or refuses their content. See [`scan`](crate::scan) for how a torn write is
+//! distinguished from damage. Nothing is changed before everything is validated.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;

@@ -129,7 +129,7 @@ pub(crate) fn page(fields: &[u8]) -> Vec<u8> {
     page
 }
 
-/// The checksum of a header, which stands at its byte 12.
+/// The checksum of a header, which is at its byte 12.
 pub(crate) fn checksum(fields: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&fields[..12]), &fields[16..])
 }

@@ -1,6 +1,6 @@
 //! What the log costs in memory: nothing per entry while it is written, and next to nothing per entry that it keeps.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[allow(dead_code, reason = "these tests need some of it")]
 #[path = "storage/harness.rs"]

@@ -131,7 +131,7 @@ mod tests {
         });
         end.recv_timeout(PATIENCE).expect("the runtime ends");
         let waiting = lookups()["silent"].len();
-        assert_eq!(waiting, 1, "of those who have gone, only the last is still there");
+        assert_eq!(waiting, 1, "of the callers that have gone, only the last is still there");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let found = runtime.block_on(async {
             let mut late = pin!(ask("silent".to_owned(), silent));

@@ -1,6 +1,6 @@
 //! What a node keeps of what its peers sent costs what it counts.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::alloc::System;
 use std::future::poll_fn;

@@ -125,7 +125,7 @@ impl AdminClient {
     /// Writes a backup of the cluster's state, as [`Node::backup`](node::Node::backup), from the first member that answers. A slow `to`
     /// slows down nothing else, and little of the backup is in memory at a time.
     ///
-    /// Every byte is checked on its way. If this ends with an error, `to` holds no whole backup, and whoever reads it notices. A file is
+    /// Every byte is checked on its way. If this ends with an error, `to` holds no whole backup, and a restore detects that. A file is
     /// still to be synced once this returns.
     ///
     /// # Errors

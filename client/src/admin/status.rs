@@ -156,7 +156,7 @@ pub(crate) fn decode(mut from: Bytes) -> Result<Status, WireError> {
 const ENGINES_MAX: usize = 64;
 const ENGINE_BYTES_MAX: usize = 64;
 
-/// An engine's name, kept for the life of the process, as [`EngineName`] demands.
+/// An engine's name, kept until the process exits, as [`EngineName`] demands.
 fn engine_name(name: String) -> Result<&'static str, WireError> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);

@@ -35,7 +35,7 @@ fn client_tls(authority: &Issuer) -> ClientTls {
     ClientTls::from_pem(authority.pem().as_bytes()).unwrap()
 }
 
-/// What the client is told that dials this host, and what the member lets it do.
+/// The answer to a client that dials this host, and the permission that the member grants it.
 async fn greet_at(
     host: &str,
     access: &ClientAccess,

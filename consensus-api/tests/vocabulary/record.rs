@@ -1,4 +1,4 @@
-//! `record`: what goes in comes out, and damage is told, never believed.
+//! `record`: what goes in comes out, and damage is reported, never accepted.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -173,7 +173,7 @@ fn fields_kept_for_later_are_refused_when_in_use() {
     }
 }
 
-/// Only the header is there: whoever believed the length would allocate, or wait for, up to 4 GiB.
+/// Only the header is there: a reader that trusted the length would allocate, or wait for, up to 4 GiB.
 #[test]
 fn a_length_beyond_the_limit_is_refused_from_the_header_alone() {
     for bytes_stated in [BODY_BYTES_MAX + 1, u32::MAX as usize] {

@@ -47,7 +47,7 @@ fn no_damage_to_a_run_makes_other_entries_of_what_was_proposed() {
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
-        // Generation and index are for whoever carries or keeps the run to cover.
+        // The transport or storage that holds the run covers generation and index.
         let is_covered = !(8..32).contains(&(bit / 8));
         assert_eq!(run::check(&damaged, further).is_err(), is_covered, "bit {bit}");
         if let Ok(read) = decoded(&damaged, further) {
@@ -73,7 +73,7 @@ fn where_they_stand_entries_are_checked_whether_or_not_they_can_be_read() {
     let checksums: Vec<u8> = of(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
     let (bytes, further) = encoded(&of(200), usize::MAX);
     assert_eq!(run::check(&bytes, further), Ok(crc32c::crc32c(&checksums)));
-    // Of a kind that nobody knows yet.
+    // Of a kind that no version knows yet.
     let (mut newer, _) = encoded(&of(1), usize::MAX);
     newer[32] = 99;
     let checksum = crc32c::crc32c(&newer[32..]).to_le_bytes();

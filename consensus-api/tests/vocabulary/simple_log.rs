@@ -1,5 +1,5 @@
 //! `Simple`: a plain `write` becomes a queue with a durable watermark: in order, one write at a time, dead after an
-//! error, and nobody sleeps through a result.
+//! error, and no task misses a wake-up.
 
 use std::io;
 use std::ops::Range;
@@ -154,7 +154,7 @@ fn what_queues_behind_a_write_becomes_one_write() {
 }
 
 #[test]
-fn a_submission_and_a_finished_write_wake_whoever_waits() {
+fn a_submission_and_a_finished_write_wake_the_waiting_task() {
     let mut bench = Bench::new();
     assert!(bench.poll().is_pending());
     bench.submit(1);

@@ -1,4 +1,4 @@
-//! `Timing` and the arithmetic of time: limits are told, and nothing overflows.
+//! `Timing` and the arithmetic of time: errors name the limits, and nothing overflows.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! [`describe`]: what a frame between nodes says, in words.
+//! [`describe`]: a frame between nodes as readable text.
 
 use std::ops::RangeInclusive;
 

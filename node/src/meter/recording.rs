@@ -65,7 +65,7 @@ const COUNTERS: [(&str, Unit, &str); 14] = [
     ("quorate_bytes_received_total", Unit::Bytes, "Bytes of frames that came."),
     ("quorate_snapshots_taken_total", Unit::Count, "Snapshots of this node's own state."),
     ("quorate_snapshots_received_total", Unit::Count, "Snapshots that came from a peer."),
-    ("quorate_elections_total", Unit::Count, "Times this node stood for election."),
+    ("quorate_elections_total", Unit::Count, "Elections that this node started."),
     ("quorate_leader_changes_total", Unit::Count, "Times this node learned of another leader."),
 ];
 

@@ -171,8 +171,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Whether [`advance`](Self::advance) leaves [news](Self::has_news) to the entries that may follow soon. Off at first.
-    pub const fn defer_commit_notice(&mut self, puts_off: bool) {
-        self.defers_commit_notice = puts_off;
+    pub const fn defer_commit_notice(&mut self, defers: bool) {
+        self.defers_commit_notice = defers;
     }
 
     /// The actions for the driver, which empties them.

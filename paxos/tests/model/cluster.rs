@@ -69,7 +69,7 @@ pub(crate) struct Cluster {
     members: Vec<Member>,
     /// Everything ever sent, by its fingerprint.
     packets: BTreeMap<u64, Rc<Packet>>,
-    /// Who ever accepted what at which ballot, durably.
+    /// Which acceptor ever accepted what at which ballot, durably.
     acceptances: BTreeMap<Generation, (Bytes, BTreeSet<usize>)>,
     /// The answers to the proposers.
     answers: BTreeSet<Bytes>,

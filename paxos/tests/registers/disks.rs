@@ -94,7 +94,7 @@ fn a_replaced_disk_supplies_no_node() {
     insert(&mut cluster, old);
     cluster.wipe(0);
     cluster.run_without(0);
-    assert!(cluster.members[0].core.obstacle().is_some(), "nodes 2 and 3 disagree on who is node 2");
+    assert!(cluster.members[0].core.obstacle().is_some(), "nodes 2 and 3 disagree on the disk of node 2");
     insert(&mut cluster, new);
     assert_eq!(cluster.done(0, "a", 2, Change::Read).version, 1);
 }

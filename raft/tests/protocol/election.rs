@@ -1,4 +1,4 @@
-//! Who is elected, and who must not be.
+//! Which member is elected, and which must not be.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub(crate) fn give_log(cluster: &mut Cluster, id: u64, base: u64, term: u64, ter
     cluster.add(id, image);
 }
 
-/// Who led a term in the logs that [`log_of`] makes up.
+/// The leader of a term in the logs that [`log_of`] makes up.
 pub(crate) fn leader_of(term: u64) -> Generation {
     Generation::new(term, NodeId(term % 3 + 1))
 }

@@ -342,7 +342,7 @@ fn a_driver_whose_log_stalls_takes_in_no_more_than_it_can_hold() {
     assert!(taken < 20_000, "{taken}");
 
     bench.durable(1);
-    assert!(bench.shared.lock().taken > taken, "it goes on once the log has caught up");
+    assert!(bench.shared.lock().taken > taken, "the driver continues once the log has caught up");
 }
 
 #[test]

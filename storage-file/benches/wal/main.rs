@@ -1,9 +1,9 @@
 //! The log beside what the disk itself can do, in the same run.
 //!
 //! `cargo bench -p quorate-storage-file --bench wal`, with `-- --seconds 1` for how long each row of a round takes and
-//! `--dir` for where. Both sides take turns, and medians are told.
+//! `--dir` for where. Both sides take turns, and medians are reported.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a benchmark that cannot continue panics")]
 
 mod clock;
 #[allow(dead_code, reason = "it needs a little of what the tests need")]

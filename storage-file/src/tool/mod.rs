@@ -51,7 +51,7 @@ pub enum Command {
 
 impl Command {
     /// Does it, prints the result, and returns the exit code: 0 if the log is sound, 1 if it is refused, 2 if it cannot be examined. Long
-    /// work shows a progress bar, unless the output itself goes to the terminal. `program` stands before errors.
+    /// work shows a progress bar, unless the output itself goes to the terminal. `program` is the prefix of errors.
     pub fn run(&self, program: &str) -> ExitCode {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),

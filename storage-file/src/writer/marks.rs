@@ -41,9 +41,9 @@ impl Writer {
         self.unmarked_since.map(|since| since.elapsed())
     }
 
-    /// Records, without a sync, that everything up to here is durable. Until then damage to the last group could not be told from a torn
-    /// write. The mark consists of two empty batches in different blocks, so that damage to the end of the log spares one of them. On a
-    /// full disk it may be missing.
+    /// Records, without a sync, that everything up to here is durable. Until then damage to the last group could not be distinguished from
+    /// a torn write. The mark consists of two empty batches in different blocks, so that damage to the end of the log spares one of them.
+    /// On a full disk it may be missing.
     pub(crate) fn mark(&mut self, mark: Mark) -> Result<(), StorageError> {
         self.unmarked_since = None;
         if !self.catch_up()? {

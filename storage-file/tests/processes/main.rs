@@ -1,6 +1,6 @@
 //! The store in processes of its own, on the real file system: killed under load, with a disk that fails; and the tool.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[allow(dead_code, reason = "these tests need some of it")]
 #[path = "../storage/harness.rs"]

@@ -26,7 +26,7 @@ fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
                     log.submit(seq, batch.clone()).unwrap();
                 }
             }
-            assert_eq!(durable(&mut log).unwrap(), seq, "who polls hears of it, too");
+            assert_eq!(durable(&mut log).unwrap(), seq, "a poll reports it, too");
             disk.crash();
             drop(log);
             assert_holds(&disk, &batches, batches.len(), seed);

@@ -33,7 +33,7 @@ fn starts_do_not_add_up_to_files_there_either() {
             _ => disk.crash(),
         }
     }
-    // The first one is only a header, and a spare stands ready.
+    // The first one is only a header, and a spare is ready.
     let segments = segments(&disk);
     assert!(segments.len() <= 5, "{segments:?}");
 }
@@ -46,9 +46,9 @@ fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
         for power_off_at in 1..400 {
             let disk = fat(seed << 32 | power_off_at);
             let (mut dice, mut seen) = (Prng(power_off_at), Seen::default());
-            for life in 0..6 {
+            for incarnation in 0..6 {
                 let before = segments(&disk);
-                power_fails_in(&disk, if life == 0 { power_off_at } else { 1 + dice.below(60) });
+                power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + dice.below(60) });
                 live_with(OPTIONS, &disk, &batches, &mut seen, &mut dice);
                 continued += u32::from(before.len() > 2 && segments(&disk) == before);
                 if dice.below(3) == 0 { disk.kill() } else { disk.crash() }
@@ -65,13 +65,13 @@ fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
 fn continued() -> (SimulatedDisk, Vec<Batch>) {
     let disk = fat(2);
     let mut batches = Vec::new();
-    for life in 0..3 {
+    for incarnation in 0..3 {
         let (mut log, _) = open(&disk, OPTIONS).unwrap();
         for _ in 0..4 {
             let next = batches.len() as u64 + 1;
             write_next(&mut log, &mut batches, put([entry(next, 1, 300)]));
         }
-        if life == 2 {
+        if incarnation == 2 {
             disk.kill();
         }
     }

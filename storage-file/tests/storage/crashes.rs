@@ -95,14 +95,14 @@ fn whatever_operation_the_process_is_killed_at_what_the_next_one_believes_outliv
             let finished = disk.counts().operations < killed_at;
             disk.kill();
             let (log, recovered) = open(&disk, INLINE).unwrap();
-            let believed = check(&log, &recovered, &batches, seen.acked).unwrap();
+            let recovered_batches = check(&log, &recovered, &batches, seen.acked).unwrap();
             let store = recovered.store;
             disk.crash();
             drop(log);
             let opened = open(&disk, INLINE);
             let (log, recovered) = opened.unwrap_or_else(|error| panic!("{seed} {killed_at}: {error}"));
             assert_eq!(recovered.store, store);
-            let found = check(&log, &recovered, &batches[..believed], believed);
+            let found = check(&log, &recovered, &batches[..recovered_batches], recovered_batches);
             assert!(found.is_ok(), "{seed} {killed_at}: {found:?}");
             if finished {
                 break;

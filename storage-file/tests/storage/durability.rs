@@ -152,11 +152,11 @@ fn any_failed_write_or_sync_poisons_the_log_once_told_and_for_good() {
                 disk.kill();
             }
             let (log, recovered) = open(&disk, INLINE).unwrap();
-            let believed = check(&log, &recovered, &batches, acked).unwrap();
+            let recovered_batches = check(&log, &recovered, &batches, acked).unwrap();
             disk.crash();
             drop(log);
             let (log, recovered) = open(&disk, INLINE).unwrap();
-            check(&log, &recovered, &batches[..believed.max(acked)], believed).unwrap();
+            check(&log, &recovered, &batches[..recovered_batches.max(acked)], recovered_batches).unwrap();
         }
     }
     assert!(poisoned > 50, "{poisoned}");

@@ -148,7 +148,7 @@ pub(crate) fn put_crc(bytes: &mut [u8], at: usize, covered: &[&[u8]]) -> u32 {
     checksum
 }
 
-/// Makes the checksums of entries that stand together right again, as far as they go, whatever kind they say they are. Returns
+/// Makes the checksums of adjacent entries right again, as far as they go, whatever kind they say they are. Returns
 /// them.
 fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
     let mut checksums = Vec::new();
@@ -174,7 +174,7 @@ fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
     checksums
 }
 
-/// Makes the checksums of a segment right again, as far as batches can be told apart: so that what is behind them is
+/// Makes the checksums of a segment right again, as far as batches can be delimited: so that what is behind them is
 /// reached. What is written is what `docs/log-format.md` says.
 pub(crate) fn seal(bytes: &mut [u8]) {
     // Anything else is a spare.
@@ -249,7 +249,7 @@ fn read(disk: &SimulatedDisk) -> Came {
     }
     drop(log);
     let (log, again) = open(disk, INLINE).unwrap();
-    assert_eq!(again.outline, recovered.outline, "what was believed once is believed again");
+    assert_eq!(again.outline, recovered.outline, "what was accepted once is accepted again");
     assert_eq!(read_all(&log).ok(), entries.ok());
     Came::Opened
 }

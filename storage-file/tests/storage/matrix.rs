@@ -62,7 +62,7 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
         write_next(&mut log, batches, batch);
     }
     drop(log);
-    assert_eq!(segments(disk), before, "they stand in one segment, with the mark of the end");
+    assert_eq!(segments(disk), before, "they are in one segment, with the mark of the end");
 }
 
 impl Subject {

@@ -119,7 +119,7 @@ fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
             }
         }
     }
-    assert!(gone_on_with > 0, "in no case was anything left to go on with");
+    assert!(gone_on_with > 0, "in no case was anything left to resume from");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
     let (log, _) = open(&longer, INLINE).unwrap();
-    assert_eq!(receive_rest(&log, &delivery, &bytes), 2 * BLOCK, "what stands behind is cut off");
+    assert_eq!(receive_rest(&log, &delivery, &bytes), 2 * BLOCK, "what follows is cut off");
 }
 
 #[test]

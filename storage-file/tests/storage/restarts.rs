@@ -31,7 +31,7 @@ fn starts_do_not_add_up_to_files() {
             _ => disk.crash(),
         }
     }
-    // One is filled to its half at least before another is begun, and a spare may stand ready.
+    // One is filled to its half at least before another is begun, and a spare may be ready.
     let most = written / (options.segment_bytes / 4) as usize + 3;
     let segments = segments(&disk);
     assert!(segments.len() <= most, "{} segments, {most} would do: {segments:?}", segments.len());
@@ -72,7 +72,7 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
     let found = found.recv_timeout(Duration::from_secs(20));
     write_entries(&mut log, 1..=1, 50);
     drop(hold);
-    assert_eq!(found, Ok(true), "whoever looks for a snapshot waits for the next segment");
+    assert_eq!(found, Ok(true), "a reader that looks for a snapshot waits for the next segment");
 }
 
 /// Where the log had one segment only, it did so after ten seconds. A folder that was accepted as moved was then refused again.

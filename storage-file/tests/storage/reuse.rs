@@ -48,21 +48,21 @@ fn steady(seed: u64, count: usize) -> Vec<Batch> {
 }
 
 /// Several runs, each ended by a power failure or a kill, the first one at that operation.
-fn lives(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Seen {
+fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Seen {
     const ERRORS: [ErrorKind; 2] = [ErrorKind::Other, ErrorKind::StorageFull];
     let disk = SimulatedDisk::new(seed << 32 | first_ends_at);
     let mut dice = Prng(seed ^ first_ends_at << 8);
     let mut seen = Seen::default();
-    for life in 0..4 {
+    for incarnation in 0..4 {
         let began = disk.counts().operations;
-        let ends_at = if life == 0 { first_ends_at } else { began + 1 + dice.below(300) };
+        let ends_at = if incarnation == 0 { first_ends_at } else { began + 1 + dice.below(300) };
         let error = ERRORS[dice.below(2) as usize];
         // Now and then one operation fails not long before.
         let fails_at = ends_at.saturating_sub(1 + dice.below(12)).max(began + 1);
         let fail_at = (with_errors && dice.below(3) > 0).then_some((fails_at, error));
         disk.set_faults(Faults { power_off_at: Some(ends_at), fail_at, ..Faults::default() });
         live(&disk, batches, &mut seen, &mut dice);
-        if life < 3 && dice.below(4) == 0 {
+        if incarnation < 3 && dice.below(4) == 0 {
             disk.kill();
         } else {
             disk.crash();
@@ -79,8 +79,8 @@ fn power_fails_everywhere(with_errors: bool, step: u64) {
         let whole = SimulatedDisk::new(seed);
         live(&whole, &batches, &mut Seen::default(), &mut Prng(seed));
         for ends_at in (1 + seed % step..whole.counts().operations).step_by(step as usize) {
-            println!("seed {seed}, the first life ends at {ends_at}");
-            recycled += u64::from(lives(seed, &batches, ends_at, with_errors).recycled);
+            println!("seed {seed}, the first incarnation ends at {ends_at}");
+            recycled += u64::from(incarnations(seed, &batches, ends_at, with_errors).recycled);
         }
     }
     assert!(recycled > 20, "{recycled}");
@@ -144,7 +144,7 @@ impl Reused {
     }
 }
 
-/// Its segments are long enough for the end to be marked where an earlier use still stands behind it.
+/// Its segments are long enough for the end to be marked where bytes of an earlier use still follow it.
 #[test]
 fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not() {
     let options = FileLogOptions { segment_bytes: 32 << 10, ..INLINE };
@@ -168,7 +168,7 @@ fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
     let (disk, mut log) = new_log(10, FileLogOptions { segment_bytes: 32 << 10, ..INLINE });
     let mut before_leftovers = 0;
     for index in 1..=420 {
-        // By their lengths the entries can be told from those of an earlier use.
+        // By their lengths the entries can be distinguished from those of an earlier use.
         let bytes = if index <= 300 { 500 } else { 520 };
         let mut batch = put([entry(index, 1, bytes)]);
         if index == 300 {

@@ -12,7 +12,7 @@ use quorate_storage_file::{FileLogOptions, RecoveryMode};
 use crate::fuzz::{number, seal};
 use crate::harness::*;
 
-/// A disk writes pages of 4096 bytes, and may lose one. The header's two copies stand in one page: what is left looked
+/// A disk writes pages of 4096 bytes, and may lose one. The header's two copies are in one page: what is left looked
 /// like a spare, and was removed.
 #[test]
 fn a_segment_whose_whole_header_page_is_lost_is_refused() {
@@ -244,7 +244,7 @@ fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
     assert_ne!(anew.store, store, "the node starts from the log that it cannot read: {refusal}");
 }
 
-/// Many entries stand in one operation. Of the one that was hit nothing is known, and its sound neighbours were named.
+/// Many entries are in one operation. Of the one that was hit nothing is known, and its sound neighbours were named.
 #[test]
 fn damage_does_not_name_only_the_entries_that_are_sound() {
     let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };

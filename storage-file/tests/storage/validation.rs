@@ -111,7 +111,7 @@ fn the_unsafe_cut_keeps_what_stands_before_the_damage_and_says_so() {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
             bytes[place] ^= 1;
-            // A header stands there twice.
+            // A header is there twice.
             bytes[place % 2048 + 2048] ^= u8::from(place < 4096);
         });
         assert!(matches!(open(&disk, INLINE), Err(StorageError::Corrupt { .. })));

@@ -89,14 +89,14 @@ async fn a_name_is_looked_up_again_for_every_connection() {
     let mut a = Member::attach(tcp, &identity(1));
     a.until(&Arrival::Unreachable(NodeId(2))).await; // nobody knows the name
     let (_held, nobody) = crate::member::nowhere();
-    for life in 0..3_u8 {
+    for incarnation in 0..3_u8 {
         // The peer comes up elsewhere, and its name follows. An address without a listener is skipped.
         let b = listen().await;
         names.set(NAME, &[nobody, b.local_addr()]);
         let mut b = Member::start(b, &identity(2), &[(1, a_at)], options());
         a.until(&Arrival::Connected(NodeId(2))).await;
-        a.send(2, Lane::Data, &frame(&[life]));
-        assert_eq!(b.frame().await, (NodeId(1), frame(&[life])));
+        a.send(2, Lane::Data, &frame(&[incarnation]));
+        assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
         assert_eq!(&*a.tcp.peers()[0].address, NAME);
         drop(b);
         a.until(&Arrival::Unreachable(NodeId(2))).await;

@@ -264,11 +264,11 @@ async fn certificates_are_replaced_while_it_runs() {
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
     drop(b);
     a.until(&Arrival::Unreachable(NodeId(2))).await;
-    let again = crate::life::listen_again(b_at).await;
+    let again = crate::reconnects::listen_again(b_at).await;
     let mut late = member(again, 2, &peers, &old.tls(&name(2)));
     is_told(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
     drop(late);
-    let again = crate::life::listen_again(b_at).await;
+    let again = crate::reconnects::listen_again(b_at).await;
     let mut b = member(again, 2, &peers, &certificates[1]);
     a.until(&Arrival::Connected(NodeId(2))).await;
     a.talk(&mut b).await;

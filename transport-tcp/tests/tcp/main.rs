@@ -11,7 +11,7 @@ mod floods;
 mod handshake;
 mod hostile;
 mod journal;
-mod life;
+mod reconnects;
 mod member;
 mod moved;
 #[cfg(feature = "tls")]

@@ -22,13 +22,13 @@ pub(crate) struct Member {
 
 /// A new incarnation of a node, as its peers in these tests expect it.
 pub(crate) fn identity(node: u64) -> Identity {
-    static LIVES: AtomicU64 = AtomicU64::new(1);
+    static INCARNATIONS: AtomicU64 = AtomicU64::new(1);
     Identity {
         cluster: ClusterName::new("orchard").unwrap(),
         node: NodeId(node),
         engine: EngineName("raft"),
         store: StoreId(node.into()),
-        incarnation: Incarnation(LIVES.fetch_add(1, Ordering::Relaxed)),
+        incarnation: Incarnation(INCARNATIONS.fetch_add(1, Ordering::Relaxed)),
     }
 }
 

@@ -101,7 +101,7 @@ async fn the_loss_and_return_of_a_peer_are_logged_once() {
     assert_eq!((shown.reach, why.kind), (Reach::Closed, PeerRefusalKind::OutOfReach));
     assert!(why.reason.contains("refused"), "{}", why.reason);
     drop(held);
-    let b = crate::life::listen_again(gone).await;
+    let b = crate::reconnects::listen_again(gone).await;
     let _b = Member::start(b, &identity(2), &[(1, at_a)], options);
     a.until(&Arrival::Connected(NodeId(2))).await;
     assert_eq!((lines("out of reach"), lines("reconnected")), (1, 1));

@@ -23,7 +23,7 @@ async fn is_hung_up_on(bytes: &[u8], reason: &str) {
     let mut rest = Vec::new();
     let end = caller.stream.read_to_end(&mut rest);
     let _end_or_reset = timeout(Duration::from_secs(20), end).await.expect("the end");
-    assert!(rest.is_empty(), "no answer for one who does not know the protocol");
+    assert!(rest.is_empty(), "no answer for a peer that does not know the protocol");
     still_talk(&mut a, &mut b).await;
     assert_eq!(lines_with(&[&address.to_string(), reason]), 1, "the log does not say once: {reason}");
 }

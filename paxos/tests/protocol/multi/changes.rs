@@ -50,7 +50,7 @@ fn one_grows_to_five_and_back() {
     }
 }
 
-/// frankenpaxos horizontal/Leader.scala:784: nothing is proposed where it is not known yet who decides, neither what
+/// frankenpaxos horizontal/Leader.scala:784: nothing is proposed where the configuration is not known yet, neither what
 /// clients want nor what fills the window.
 #[test]
 fn nothing_is_proposed_beyond_the_window() {
@@ -89,7 +89,7 @@ fn old_voters_decide_below_and_new_ones_above() {
     cluster.propose(1);
     let before = cluster.commit(1);
     cluster.settle_without(&[4, 5]);
-    assert_eq!(cluster.commit(1), before, "those who left decide nothing any more");
+    assert_eq!(cluster.commit(1), before, "removed members decide nothing any more");
     cluster.run_without(timing().heartbeat * 3, &[2, 3]);
     assert_eq!(cluster.commit(1), before + 1);
 }

@@ -9,7 +9,7 @@ fn with_disk_of_third(store: u128) -> Membership {
     voters(1..=5).with_store(NodeId(3), StoreId(store)).expect("a member")
 }
 
-/// Phase 1 is under way when a snapshot of those who decide at a lower ballot says that a member that has promised has another disk. No
+/// Phase 1 is under way when a snapshot of the voters at a lower ballot says that a member that has promised has another disk. No
 /// report includes what that disk accepts below the promise: so it has to promise again.
 #[test]
 fn a_proposer_lacks_the_promise_of_a_disk_that_was_replaced() {

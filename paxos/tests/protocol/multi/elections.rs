@@ -1,4 +1,4 @@
-//! Who is elected, and which leaders stay.
+//! Which member is elected, and which leaders stay.
 
 use std::time::Duration;
 

@@ -59,7 +59,7 @@ fn a_request_to_take_over_that_comes_late_starts_nothing() {
     assert_eq!((cluster.leader(), cluster.round(3)), (Some(2), 2));
 }
 
-/// The client learns who leads in the end, also if this member lost an election of its own meanwhile.
+/// The client learns which member leads in the end, also if this member lost an election of its own meanwhile.
 #[test]
 fn a_ballot_that_came_to_nothing_leaves_no_client_without_an_answer() {
     let mut cluster = Cluster::led(3);

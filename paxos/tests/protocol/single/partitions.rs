@@ -1,5 +1,5 @@
 //! Partial connectivity: the three cases of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), on three members and
-//! five. There are no elections, so the tests check who can write: every member that reaches a quorum, at once; and no
+//! five. There are no elections, so the tests check which members can write: every member that reaches a quorum, at once; and no
 //! other.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use testkit::protocol::Links;
 use super::{Ballots, Cluster, timing};
 
 /// Whether each member can write, one after the other from the moment on in which links break, and how long the slowest of
-/// those that can took. Those who reach most come first.
+/// those that can took. The members that reach most come first.
 fn who_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     let mut slowest = Duration::ZERO;
     let mut members = cluster.ids();

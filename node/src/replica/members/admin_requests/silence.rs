@@ -27,7 +27,7 @@ pub(crate) fn too_few_answer(engine: &impl Engine, next: &Membership) -> Option<
     let (node, does, it) = if one { ("node", "does", "it") } else { ("nodes", "do", "them") };
     Some(AdminOutcome::Refused(format!(
         "{node} {named} {does} not answer, and without {it} the voters that this leaves ({}) have no majority: nothing could \
-         be decided any more; start {node} {named} first, or remove {it} instead; who knows better can force it",
+         be decided any more; start {node} {named} first, or remove {it} instead; an operator can force it",
         names(voters)
     )))
 }

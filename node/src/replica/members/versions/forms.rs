@@ -272,7 +272,7 @@ mod tests {
         );
         forms.learn(Time(6), peer, Form::of::<String>());
         assert_eq!(verdict(&forms), [Verdict::Undecided, Verdict::Refused]);
-        assert!(forms.hear(Time(7), peer, digest), "it may not have been told");
+        assert!(forms.hear(Time(7), peer, digest), "the peer may have missed the answer");
         assert!(!forms.is_awaited(), "nothing has changed");
         // It is restarted with the right program.
         forms.lose(peer);

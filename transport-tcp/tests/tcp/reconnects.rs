@@ -27,16 +27,16 @@ async fn a_peer_restarts() {
     let (mut a, b) = Member::connected_pair(options()).await;
     let (a_at, b_at) = (a.tcp.local_addr(), b.tcp.local_addr());
     drop(b);
-    for life in 0..3u8 {
+    for incarnation in 0..3u8 {
         a.until(&Arrival::Unreachable(NodeId(2))).await;
         let stale = a.tcp.send(NodeId(2), Lane::Control, frame(b"stale"));
         assert_eq!(stale, Err(SendError::Unreachable));
         let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], options());
         a.until(&Arrival::Connected(NodeId(2))).await;
-        a.send(2, Lane::Control, &frame(&[life]));
-        assert_eq!(b.frame().await, (NodeId(1), frame(&[life])));
-        b.send(1, Lane::Control, &frame(&[life]));
-        assert_eq!(a.frame().await, (NodeId(2), frame(&[life])));
+        a.send(2, Lane::Control, &frame(&[incarnation]));
+        assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
+        b.send(1, Lane::Control, &frame(&[incarnation]));
+        assert_eq!(a.frame().await, (NodeId(2), frame(&[incarnation])));
     }
 }
 
