@@ -17,7 +17,7 @@ const UNREACHABLE: &str = "unreachable";
 /// A longer line is passed over: a file that is no log may have no line ends.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// The words for where a node stands, which its log lines have in the field `role`.
+/// The names of a node's roles, as its log lines have them in the field `role`.
 const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
 
 /// What nodes logged, with the lines of all of them in order of time. Each log has lines of JSON, as
@@ -81,7 +81,7 @@ fn add_unsaid_ends(events: &mut Vec<Event>) {
 fn event(line: &[u8]) -> Option<Event> {
     let line: Value = serde_json::from_slice(line).ok()?;
     let at = timestamp::micros(line["timestamp"].as_str()?)?;
-    // With `flatten_event` the fields stand beside the rest.
+    // With `flatten_event` the fields are beside the rest.
     let fields = line["fields"].as_object().or(line.as_object())?;
     let message = fields.get("message").and_then(Value::as_str).unwrap_or_default();
     let role = fields.get("role").and_then(Value::as_str);

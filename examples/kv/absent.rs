@@ -47,13 +47,13 @@ const ABSENT: &[(&str, &str)] = &[
         "save bgsave bgrewriteaof lastsave wait waitaof",
     ),
     (
-        "replicas of Redis' kind; ADMIN STATUS tells who takes part",
+        "replicas of Redis' kind; ADMIN STATUS lists the members",
         "replicaof slaveof role failover sync psync replconf",
     ),
     ("users but default and admin", "acl"),
     ("modules", "module"),
     (
-        "such look into itself; INFO and ADMIN STATUS tell how it stands",
+        "such look into itself; INFO and ADMIN STATUS show its status",
         "monitor slowlog latency memory object debug",
     ),
     ("command that stops it; end the process", "shutdown"),

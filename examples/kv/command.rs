@@ -35,7 +35,7 @@ pub enum Step {
     Add { key: Bytes, delta: i64 },
     /// APPEND. The limit travels with the command: taken from each replica's own options, it could part them.
     Append { key: Bytes, tail: Bytes, value_bytes_max: u64 },
-    /// EXPIRE, PEXPIRE: the key lives that much longer from the log time on; not at all if that is negative.
+    /// EXPIRE, PEXPIRE: the key expires that long after the log time; at once if that is negative.
     Expire { key: Bytes, millis: i64 },
     /// PERSIST.
     Persist { key: Bytes },
@@ -67,7 +67,7 @@ pub enum Condition {
     IfPresent,
 }
 
-/// How long what was set lives.
+/// When a value that was set expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Lifetime {
     Unlimited,

@@ -142,13 +142,13 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         self.held_back.is_some() || !self.has_place() && !self.input.is_empty()
     }
 
-    /// Whether another command may be under way. Who has given no password is answered one at a time.
+    /// Whether another command may be under way. A client that has given no password is answered one at a time.
     fn has_place(&self) -> bool {
         let is_stranger = self.session.permission.is_none();
         self.pipeline.len() < if is_stranger { 1 } else { self.server.limits.pipeline_depth_max }
     }
 
-    /// Answers beyond this are written before more are gathered. Who has given no password takes no room from others.
+    /// Answers beyond this are written before more are gathered. An unauthenticated client takes no room from others.
     fn answers_bytes_max(&self) -> usize {
         if self.session.permission.is_none() { OWN_BYTES } else { self.answers.bytes_max(self.is_held_up()) }
     }

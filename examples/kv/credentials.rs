@@ -184,7 +184,7 @@ impl Shown {
                             "node {id}: its certificate for {whom} was read again"
                         )),
                         Err(sentence) => console::warn(format_args!(
-                            "node {id}: for {whom}: {sentence}; it goes on with what it had"
+                            "node {id}: for {whom}: {sentence}; it keeps the previous credentials"
                         )),
                     }
                 }

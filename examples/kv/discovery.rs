@@ -1,4 +1,4 @@
-//! [`DiscoveryOptions`]: members that find each other, where nobody lists them.
+//! [`DiscoveryOptions`]: members that find each other, without a list of peers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub struct DiscoveryOptions {
     /// A new cluster begins once so many machines are there. The same on each.
     #[arg(long, value_name = "COUNT", requires = "seeds")]
     pub expect: Option<usize>,
-    /// A machine that stands by replaces a member that has been dead for so long.
+    /// A standby machine replaces a member that has been dead for so long.
     #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = |text: &str| seconds(text, (10, 31_536_000)))]
     pub replace_after: Option<u64>,
     /// Where the other machines reach this one, if that is not what --peer-listen says, such as behind a port mapping.

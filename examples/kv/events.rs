@@ -31,7 +31,7 @@ pub fn show() {
         }
         Some(targets) => {
             let lines = tracing_subscriber::fmt().with_max_level(Level::TRACE).with_writer(stderr);
-            // Where nobody reads the lines, that must not end the service.
+            // If no process reads the lines, that must not end the service.
             let lines = lines.with_ansi(stderr().is_terminal()).log_internal_errors(false);
             lines.finish().with(targets).try_init()
         }

@@ -59,7 +59,7 @@ mod tests {
         node.abort();
         let steps = steps.lock().expect("nobody panics");
         assert_eq!(steps.matches('h').count(), 10);
-        // Two tasks that yield at the same time go on in either order.
+        // Two tasks that yield at the same time resume in either order.
         assert!(!steps.contains("hhh"), "{steps}");
     }
 }

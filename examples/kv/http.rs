@@ -1,4 +1,4 @@
-//! A member's status page: for people in a browser, and for those who watch over it.
+//! A member's status page: for people in a browser, and for monitoring systems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::handshake::in_turn;
 use crate::passwords::Passwords;
 use crate::store::Store;
 
-/// Where a member shows how it stands.
+/// Where a member shows its status.
 #[derive(Clone, Default, Debug, Args)]
 #[command(group = ArgGroup::new("status_page").args(["address", "https"]).multiple(true))]
 pub struct Http {

@@ -1,4 +1,4 @@
-//! INFO: how the member stands that serves the connection, in the fields that Redis' tools look for, and some of its own.
+//! INFO: the status of the member that serves the connection, in the fields that Redis' tools look for, and some of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +14,7 @@ use crate::server::Server;
 use crate::session::REDIS_VERSION;
 use crate::store::Store;
 
-/// Words that stand for all sections.
+/// Words that select all sections.
 const ALL: [&str; 3] = ["all", "default", "everything"];
 
 fn is_wanted(section: &str, asked: &[Bytes]) -> bool {
@@ -74,7 +74,7 @@ pub fn asks_for_keyspace(words: &[Bytes]) -> bool {
     matches!(words, [name, asked @ ..] if name.eq_ignore_ascii_case(b"info") && is_wanted("keyspace", asked))
 }
 
-/// Who only wants to know whether this member lives waits no longer for the number of its keys.
+/// A client that only checks whether this member is alive waits no longer for the number of its keys.
 const COUNT_MAX: Duration = Duration::from_millis(500);
 
 /// What INFO says, and behind it how many keys this member knows of. It asks no other.

@@ -34,7 +34,7 @@ fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// Takes what stands up to the closing quote. In double quotes a backslash introduces a special character, in single
+/// Takes the text up to the closing quote. In double quotes a backslash introduces a special character, in single
 /// quotes only a quote.
 fn take_quoted<'a>(mut line: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {

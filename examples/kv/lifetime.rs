@@ -1,4 +1,4 @@
-//! The commands about how long a key lives, and the options EX, PX, EXAT and PXAT that others share.
+//! The commands about a key's time to live, and the options EX, PX, EXAT and PXAT that others share.
 //!
 //! The log knows lifetimes only, counted from its own time on. A date is turned into one here, by the clock of the member that
 //! the client talks to; the log's time is taken from the same clock when the command is proposed, milliseconds later.
@@ -53,7 +53,7 @@ impl End {
         millis.ok_or_else(|| invalid(command))
     }
 
-    /// The same for a value that is only set now. What is already over lives for no time at all.
+    /// The same for a value that is only set now. A deadline in the past gives a time to live of zero.
     pub fn lifetime(self, word: &[u8], command: &str) -> Result<u64, Reply> {
         if number(word)? <= 0 {
             return Err(invalid(command));

@@ -154,8 +154,8 @@ impl Member {
     /// Says which ports ask for nothing, although other machines may reach them.
     ///
     /// # Errors
-    /// A sentence, if clients need a password or secret on one port, and another one is open, that of the members included: whoever reaches
-    /// it could pose as a member. Where clients need none, as in version 0.1.0, a warning has to do.
+    /// A sentence, if clients need a password or secret on one port, and another one is open, that of the members included: a client that
+    /// reaches it could pose as a member. Where clients need none, as in version 0.1.0, a warning has to do.
     fn check_open_ports(&self, are_passwords_asked_for: bool) -> Result<(), String> {
         let are_secrets_asked_for = self.common.client_secrets.are_asked_for();
         let peers = self.peer_listener.local_addr().to_string();
@@ -179,7 +179,7 @@ impl Member {
         options.dedup();
         if !addresses.is_empty() {
             console::warn(format_args!(
-                "node {}: whoever reaches {} can change all data: set {}, or keep strangers out with a firewall",
+                "node {}: any client that reaches {} can change all data: set {}, or keep strangers out with a firewall",
                 self.id,
                 addresses.join(" or "),
                 options.join(" and ")

@@ -282,7 +282,7 @@ fn deadline(text: &str) -> Result<u64, String> {
     seconds(text, (1, 86_400))
 }
 
-/// The number of a member, in a list where blanks may stand between the commas.
+/// The number of a member, in a list that may have blanks around the commas.
 pub fn member_id(text: &str) -> Result<u64, &'static str> {
     text.trim().parse().map_err(|_| "a member is named by its number, such as 1")
 }

@@ -16,7 +16,7 @@ use crate::{inline, integer};
 
 /// The most words a command may have.
 const WORDS_MAX: i64 = 1024 * 1024;
-/// The longest string that any server takes. Whoever announces a longer one does not speak the protocol.
+/// The longest string that any server takes. A client that announces a longer one does not speak the protocol.
 const STRING_BYTES_MAX: usize = 512 << 20;
 /// The longest line: a command typed by hand.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -34,7 +34,7 @@ const WORDS_KEPT: usize = 64;
 #[error("ERR Protocol error: {0}")]
 pub struct ProtocolError(String);
 
-/// Where the reading of a connection's bytes stands.
+/// The parser's state within a connection's bytes.
 #[derive(Debug)]
 pub struct Parser {
     request_bytes_max: usize,

@@ -20,7 +20,7 @@ pub struct PasswordOptions {
     /// The file with this password, in one line.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
-    /// The password of the user `admin`, who alone may then send ADMIN. Without it, whoever knows the other password may.
+    /// The password of the user `admin`, who alone may then send ADMIN. Without it, any client with the other password may.
     #[arg(long, value_name = "PASSWORD", value_parser = Password::typed, conflicts_with = "adminpass_file")]
     pub adminpass: Option<Password>,
     /// The file with this password, in one line.

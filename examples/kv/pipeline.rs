@@ -37,7 +37,7 @@ use crate::wording::Wording;
 /// What is under way on one connection.
 pub struct Pipeline {
     node: Node<Store>,
-    /// The commands in order, except for the burst, which stands behind them.
+    /// The commands in order, except for the burst, which follows them.
     slots: VecDeque<Slot>,
     /// How many of the slots are proposals.
     proposals: usize,

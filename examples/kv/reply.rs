@@ -170,7 +170,7 @@ impl From<Error> for Reply {
 const REASON_BYTES_MAX: usize = 1024;
 
 impl Reply {
-    /// An error of a node that stands so.
+    /// An error of a node with this status.
     pub fn of_node(error: Error, status: &Status) -> Self {
         Self::explained(error, || status.why_no_leader())
     }

@@ -79,7 +79,7 @@ impl Revision {
         Ok((Index::ZERO, Reply::Error(reply.into())))
     }
 
-    /// The change, if there is to be one, and what the client is told then.
+    /// The change, if there is to be one, and the reply to the client.
     fn decide(&self, found: Option<&Value>, now: LogTime) -> (Option<Step>, Reply) {
         let decided = match &self.change {
             Change::Expire { millis, conditions } => {

@@ -35,7 +35,7 @@ const TURNED_AWAY_MAX: usize = 64;
 /// Of clients refused for the same reason, one a minute is logged, because a client may retry often.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// What every connection knows of its server. There are as many others who hold it as there are clients.
+/// What every connection knows of its server. Each client's connection holds one reference.
 pub struct Server {
     pub node: Node<Store>,
     pub limits: Limits,

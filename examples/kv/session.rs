@@ -50,7 +50,7 @@ impl Session {
     /// The request; or its refusal, if the client may not make it.
     pub fn admit(&self, request: Request) -> Request {
         match &request {
-            // Who has no password may learn which commands there are, as in Redis.
+            // A client without a password may learn which commands there are, as in Redis.
             Request::Rejected(_) => request,
             Request::Session(words) if ["auth", "hello", "quit"].contains(&lower(&words[0]).as_str()) => {
                 request

@@ -23,10 +23,10 @@ impl Queryable for Store {
 /// Which clients may do what.
 #[derive(Clone, Default, Debug, Args)]
 pub struct ClientSecrets {
-    /// The file with the secret that `kv client` must know, of at least 16 bytes. Whoever knows it may read and write.
+    /// The file with the secret that `kv client` must know, of at least 16 bytes. A client with it may read and write.
     #[arg(long, value_name = "FILE")]
     pub client_secret_file: Option<PathBuf>,
-    /// The file with the secret of operators, of at least 16 bytes. Whoever knows it may also change the cluster with `quorate`.
+    /// The file with the secret of operators, of at least 16 bytes. A client with it may also change the cluster with `quorate`.
     #[arg(long, value_name = "FILE")]
     pub client_admin_secret_file: Option<PathBuf>,
 }

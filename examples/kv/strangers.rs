@@ -1,5 +1,5 @@
 //! [`Strangers`]: connections that have yet to agree on TLS, or to give the password that is asked for. They have little time for it, and
-//! the oldest gives way to a new client, so that silent ones keep nobody out.
+//! the oldest gives way to a new client, so that silent ones lock no client out.
 
 use std::collections::BTreeMap;
 use std::future::pending;

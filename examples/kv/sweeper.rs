@@ -33,7 +33,7 @@ pub async fn sweep(node: Node<Store>, pace: Pace) {
         let mut first = first_to_end(&node, due).await;
         while first.is_some() && node.propose(Step::Query(Query::Count).into()).await.is_ok() {
             let next = first_to_end(&node, wall_time()).await;
-            // The log's time may yet stand before the end: then it is another time's work.
+            // The log's time may still be before the expiry: then a later sweep removes the key.
             first = next.filter(|next| first.as_ref() != Some(next));
         }
     }

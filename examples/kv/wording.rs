@@ -23,7 +23,7 @@ pub enum Wording {
 }
 
 impl Wording {
-    /// What the client is told. The store answered at `time`.
+    /// The reply to the client. The store answered at `time`.
     pub fn reply(self, response: Response, time: LogTime) -> Reply {
         match (self, response) {
             (Self::Part { first, last }, Response::Value(value)) => Reply::Bulk(part(&value, first, last)),

@@ -1,6 +1,6 @@
 //! Three members in processes of their own: one is killed, then all. None starts from nothing, and none has forgotten anything.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::net::TcpListener;

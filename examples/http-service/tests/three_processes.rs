@@ -1,6 +1,6 @@
 //! Three members in processes of their own, with clients that speak HTTP: one is killed, then all.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

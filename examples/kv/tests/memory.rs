@@ -1,4 +1,4 @@
-//! What the store of `examples/kv` takes in memory, as whoever copies it will find it: restored from a snapshot, and while a
+//! What the store of `examples/kv` takes in memory, as a service that copies it will find it: restored from a snapshot, and while a
 //! snapshot of it is being written.
 
 #[allow(dead_code, unreachable_pub, reason = "the store is all of it; what serves it is not")]

@@ -163,7 +163,7 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     if !running.is_empty() {
         let done = match &waiting[..] {
             [] => "they need no other".to_owned(),
-            waiting => format!("go on with the others: {}", command(file, &waiting.join(","))),
+            waiting => format!("continue with the others: {}", command(file, &waiting.join(","))),
         };
         problems.push(format!(
             "these nodes run already: {}. If they have begun with this backup, {done}. If not, name nodes that wait for one",

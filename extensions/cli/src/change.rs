@@ -90,7 +90,7 @@ fn after_removal(members: &Membership, id: NodeId, forced: bool, out_of_reach: &
     })
 }
 
-/// Asks whether to go on, if there is a reason to.
+/// Asks whether to continue, if there is a reason to.
 fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
     let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
     if !io::stdin().is_terminal() {

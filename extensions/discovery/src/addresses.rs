@@ -46,7 +46,7 @@ pub(crate) async fn reached_at(
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
-                // On Debian, a machine's own name stands for a loopback address, but only on that machine.
+                // On Debian, a machine's own name resolves to a loopback address, but only on that machine.
                 Some(named) if named.ip().is_loopback() && !local.ip().is_loopback() => {
                     ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, named.port()))
                 }
@@ -87,7 +87,7 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
             found.extend(socket.connect(seed).await.and_then(|()| socket.local_addr()).map(|own| own.ip()));
         }
     }
-    // A machine's own name may stand for a loopback address, at which no other machine reaches it. It may be the only name known yet.
+    // A machine's own name may resolve to a loopback address, at which no other machine reaches it. It may be the only name known yet.
     found
         .into_iter()
         .map(|ip| ip.to_canonical())
@@ -95,8 +95,8 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
         .filter(|ip| !ip.is_loopback() || are_all_known)
 }
 
-/// The addresses behind `host:port` that a socket at `local` can send to. A name may stand for one machine in both families, which must not
-/// count twice.
+/// The addresses behind `host:port` that a socket at `local` can send to. A name may resolve to one machine in both families, which must
+/// not count twice.
 async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
     let mut found: Vec<SocketAddr> = lookup_host(address).await.into_iter().flatten().collect();
     // A socket at `[::]` also sends over IPv4.

@@ -22,7 +22,7 @@ use crate::version_vector::Version;
 
 /// How often a machine greets the seeds that have not answered.
 const HELLO_EVERY: Duration = Duration::from_millis(300);
-/// The machines at the seeds may have lost their data, while the cluster lives on elsewhere. Before a new one begins, its members have so
+/// The machines at the seeds may have lost their data, while the cluster still runs elsewhere. Before a new one begins, its members have so
 /// long to resolve the seeds' names and greet them.
 const LISTEN_FOR: Duration = Duration::from_millis(2500);
 /// How often it asks for the cluster, and to be added.
@@ -175,7 +175,7 @@ impl Agent {
         }
     }
 
-    /// Finds out who is at the seeds where no machine is known to live.
+    /// Finds out which machines are at the seeds where none is known to be alive.
     fn greet_seeds(&mut self, machines: &[Machine]) {
         let is_alive = |id| machines.iter().any(|known| known.id == id && known.is_alive());
         for at in self.seeds.vacant(is_alive) {

@@ -17,13 +17,13 @@ options! {
     pub struct DiscoveryConfig {
         /// A cluster begins once so many machines are there, at one moment. It keeps as many voters, up to `voters_max`.
         expected: usize = [3] in [1 ..= 1000],
-        /// The most members that vote. Further machines hold the data and stand by.
+        /// The most members that vote. Further machines hold the data as standbys.
         voters_max: usize = [7] in [1 ..= 15],
-        /// A member that has been dead for so long is removed, and a machine that stands by takes its vote. Not set: never. Choose more
+        /// A member that has been dead for so long is removed, and a standby machine takes its vote. Not set: never. Choose more
         /// than a restart of a machine takes.
         #[doc(alias("autopilot", "dead server cleanup"))]
         replace_after: Option<Duration> = [None] in [10 s ..],
-        /// The secret that the members share. It encrypts what the machines send each other. Without it, anybody who reaches the port can
+        /// The secret that the members share. It encrypts what the machines send each other. Without it, any host that reaches the port can
         /// join the cluster, and send it wrong addresses.
         secret: Option<Secret> = [None] in [any],
         /// Where the other machines reach this one, as `host:port`, if that is not the address that it listens on.

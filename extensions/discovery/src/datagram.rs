@@ -16,7 +16,7 @@ use crate::swim::Peer;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Datagram {
     Gossip(Rumour),
-    /// To the address of a seed: who is there?
+    /// To the address of a seed: which machine is there?
     Hello {
         at: SocketAddr,
         peer: Peer,

@@ -34,7 +34,7 @@ pub(crate) enum Command {
         outcome: JoinOutcome,
     },
     Presence(Presence),
-    /// The node has removed itself. The driver answers once it has told the other machines.
+    /// The node has removed itself. The driver answers once it has notified the other machines.
     Leave(oneshot::Sender<()>),
     /// Asks for the place of this machine, with the addresses that are known by now.
     Assignment(oneshot::Sender<Option<Assignment>>),
@@ -161,7 +161,7 @@ impl Driver {
     }
 
     /// Saves the state if it has changed. Votes and the place must be on disk before they are used. Later changes are only addresses, so a
-    /// machine that has a place goes on without them, such as on a full disk.
+    /// machine that has a place continues without them, such as on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
         if *self.agent.state() == self.saved || self.unsaved_at.is_some_and(|at| at.elapsed() < REPEAT_AFTER)
         {

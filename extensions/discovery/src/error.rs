@@ -6,7 +6,7 @@ use std::{fmt, io};
 use consensus_api::{AddressError, OptionError, TransportError};
 use thiserror::Error;
 
-/// Why a machine cannot take part in discovery, and what to do about it.
+/// Why a machine cannot run discovery, and what to do about it.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct DiscoveryError(pub(crate) String);

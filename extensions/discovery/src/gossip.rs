@@ -1,7 +1,7 @@
 //! [`Gossip`]: spreads what each machine says of itself, and suspects those that fall silent. *Patterns of Distributed Systems*, "Gossip
 //! Dissemination".
 //!
-//! Who lives is decided by SWIM, in the crate `foca`: each machine asks another one after the other, and lets others ask if it gets no
+//! SWIM, in the crate `foca`, detects failures: each machine asks another one after the other, and lets others ask if it gets no
 //! answer. Records travel beside that: two machines compare a digest of their [`VersionVector`]s, then the vectors, and send what the
 //! other lacks. While nothing changes, a machine sends as much however many others there are.
 
@@ -118,7 +118,7 @@ impl Gossip {
     pub(crate) fn meet(&mut self, now: Duration, peer: Peer, record: Record) {
         self.now = now;
         self.take(vec![record]);
-        if !self.lives(peer.machine) && peer.machine != self.me.machine {
+        if !self.is_alive(peer.machine) && peer.machine != self.me.machine {
             self.of_swim(|swim, runtime| swim.announce(peer, runtime));
         }
     }
@@ -244,7 +244,7 @@ impl Gossip {
                     );
                 }
                 let machine = record.machine;
-                let is_unmet = self.records.get(machine).is_none() && !self.lives(machine);
+                let is_unmet = self.records.get(machine).is_none() && !self.is_alive(machine);
                 if self.records.take(record) && is_unmet {
                     self.fell_silent(machine, self.now);
                 }
@@ -307,7 +307,7 @@ impl Gossip {
         }
     }
 
-    fn lives(&self, machine: MachineId) -> bool {
+    fn is_alive(&self, machine: MachineId) -> bool {
         self.swim.iter_members().any(|member| member.id().machine == machine && member.state() != State::Down)
     }
 

@@ -27,8 +27,8 @@
 //!
 //! * **A cluster begins once**, when as many machines as expected are there. They vote on its initial members, as in Paxos; two halves that
 //!   cannot see each other never begin two.
-//! * **Later machines join** as learners. The leader promotes them where voters are missing, and the others stand by.
-//! * **Gossip is a hint.** It tells who is where, and who is silent. Only the log decides who is a member, so wrong rumours may delay, and
+//! * **Later machines join** as learners. The leader promotes them where voters are missing, and the others are standbys.
+//! * **Gossip is a hint.** It reports addresses and silent machines. Only the log decides the membership, so wrong rumours may delay, and
 //!   lose nothing.
 //!
 //! `docs/discovery.md` shows it on three machines and on Kubernetes.

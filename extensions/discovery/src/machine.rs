@@ -1,4 +1,4 @@
-//! [`MachineId`] and [`Machine`]: who is there, as gossip says.
+//! [`MachineId`] and [`Machine`]: the machines that gossip reports.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ impl fmt::Debug for MachineId {
     }
 }
 
-/// What gossip says of a machine. It is a hint: it may be out of date, and the log decides who is a member.
+/// What gossip says of a machine. It is a hint: it may be out of date, and the log decides the membership.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Machine {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::machine::MachineId;
 
-/// For each seed the addresses behind its name, and who answers there.
+/// For each seed the addresses behind its name, and the machine that answers there.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Seeds(Vec<Vec<(SocketAddr, Option<MachineId>)>>);
 

@@ -47,7 +47,7 @@ impl foca::Identity for Peer {
     }
 }
 
-/// How often a machine asks another one whether it lives, and how long it waits for a direct answer.
+/// How often a machine probes another one, and how long it waits for a direct answer.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
 /// A machine that has not answered a probe has so long to refute the suspicion.

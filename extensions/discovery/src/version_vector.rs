@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(one.partial_cmp(&more), Some(Ordering::Less));
         assert_eq!(more.partial_cmp(&one), Some(Ordering::Greater));
         assert_eq!(more.partial_cmp(&vector(&[(1, 2), (2, 1)])), None);
-        assert_eq!(vector(&[(1, 0)]), vector(&[]), "who is absent counts as zero");
+        assert_eq!(vector(&[(1, 0)]), vector(&[]), "an absent machine counts as zero");
         assert_eq!(vector(&[(3, 1)]).partial_cmp(&one), None);
     }
 

@@ -1,6 +1,6 @@
 //! Machines with real nodes, sockets and files, in one process.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A status page for a member of a quorate cluster: who leads, who lags and by how much, what is wrong, and what mends it.
+//! A status page for a member of a quorate cluster: which member leads, which lag and by how much, what is wrong, and what mends it.
 //!
 //! ```no_run
 //! # use consensus_api::StateMachine;
@@ -17,10 +17,10 @@
 //! | `/metrics` | Prometheus' text format |
 //! | `/status.json` | what the page shows, for programs; the crate's README lists the fields |
 //!
-//! Whoever reaches the port can read all this, and change nothing. With a [`PagePassword`], others learn only whether the node is healthy
-//! and ready, without the causes. [`PageTls`] encrypts it. Pages of other sites can't read it through a visitor's browser: no other origin is
-//! allowed to, and requests must name an IP address, `localhost` or one of [`StatusPageConfig::hosts`], so that no foreign name can be made
-//! to point here.
+//! Any client that reaches the port can read all this, and change nothing. With a [`PagePassword`], others learn only whether the node is
+//! healthy and ready, without the causes. [`PageTls`] encrypts it. Pages of other sites can't read it through a visitor's browser: no other
+//! origin is allowed to, and requests must name an IP address, `localhost` or one of [`StatusPageConfig::hosts`], so that no foreign name
+//! can be made to point here.
 
 mod config;
 mod members;

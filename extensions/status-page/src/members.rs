@@ -1,10 +1,10 @@
-//! [`Member`]: where each member of a cluster stands, as far as one of them knows.
+//! [`Member`]: the state of each member of a cluster, as far as one of them knows.
 
 use consensus_api::{NodeId, Reach, Role};
 use node::Status;
 use serde::Serialize;
 
-/// Where a member stands, as far as the node knows whose status tells it. Its fields are documented in the crate's README, and stay.
+/// The state of a member, as far as the reporting node knows. Its fields are documented in the crate's README, and stay.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct Member {

@@ -24,7 +24,7 @@ pub struct PagePassword(Arc<IsRight>);
 type IsRight = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl PagePassword {
-    /// One password, of which only a digest is kept. With an empty one, nobody is let in.
+    /// One password, of which only a digest is kept. With an empty one, every reader is refused.
     pub fn new(password: impl AsRef<[u8]>) -> Self {
         let digest = |password: &[u8]| Hmac::<Sha256>::new(&[0; 64].into()).chain_update(password).finalize();
         let expected = digest(password.as_ref());
@@ -66,7 +66,7 @@ impl fmt::Debug for PagePassword {
 /// Of wrong passwords, one a minute is logged.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Lets in who knows the password, and counts who gives a wrong one.
+/// Admits readers with the right password, and counts wrong attempts.
 #[derive(Default)]
 pub(crate) struct Gate {
     /// Wrong passwords since the start, and when one was last logged.
@@ -74,7 +74,7 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Whether whoever sent the request may read the page.
+    /// Whether the request's sender may read the page.
     pub(crate) fn admits<B>(
         &self,
         request: &Request<B>,

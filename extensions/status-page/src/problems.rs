@@ -77,7 +77,7 @@ pub fn problems(
     let members = &status.membership;
     for peer in &status.connections {
         if peer.reach == Reach::Closed && members.contains(peer.peer) {
-            // Without a leader nobody can be moved or removed.
+            // Without a leader no member can be moved or removed.
             let is_led = status.leader.is_some() && status.role != Role::Peer;
             let remedies =
                 if is_led { vec![address(peer.peer, admin_command), remove(peer.peer)] } else { Vec::new() };

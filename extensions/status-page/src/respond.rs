@@ -109,7 +109,7 @@ impl Responder {
 
     /// Whether the node can serve linearizable requests: tried, unless it is known to be without a leader.
     async fn readiness(&self) -> Readiness {
-        // Held while probing, so that all who ask meanwhile share one read.
+        // Held while probing, so that concurrent requests share one read.
         let mut probed = self.probed.lock().await;
         let status = self.subject.status();
         if let Some(cause) = status.stopped {

@@ -1,4 +1,4 @@
-//! Clients of many kinds at once: pipelines, readers behind writers, and those who ask too much.
+//! Clients of many kinds at once: pipelines, readers behind writers, and clients that ask too much.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -77,7 +77,7 @@ fn beyond_a_limit_stands_an_error() {
     while admitted.len() < 5 {
         admitted.push(wait_for("the room of those before", || cluster.connect(1).ok()));
     }
-    let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("it is told why");
+    let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("the member accepts it, to send the reason");
     let mut told = String::new();
     one_more.read_to_string(&mut told).expect("and the connection is closed");
     assert_eq!(told, "-ERR max number of clients reached\r\n");

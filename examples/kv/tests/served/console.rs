@@ -20,7 +20,7 @@ fn a_member_whose_output_nobody_reads_serves() {
         let mut command = cluster.command(3);
         command.args(["--value-bytes-max", "60MB"]).stdout(output).stderr(errors);
         let mut process = command.spawn().expect("kv starts");
-        wait_for("the member to take part", || cluster.ask::<String>(3, &["SET", "k", "v"]).ok());
+        wait_for("the member to serve writes", || cluster.ask::<String>(3, &["SET", "k", "v"]).ok());
         assert!(process.try_wait().expect("it is ours").is_none(), "it runs on");
         kill(&mut process);
     }

@@ -153,7 +153,7 @@ fn pipelines_of_random_commands_are_answered_as_redis_answers_them() {
     }
 }
 
-/// On a busy machine a moment may pass between a life of 1000 s and the question how much of it is left.
+/// On a busy machine a moment may pass between a TTL of 1000 s and the question how much of it is left.
 fn at_once(answers: &str) -> String {
     answers.replace(":999\\r\\n", ":1000\\r\\n").replace(":998\\r\\n", ":1000\\r\\n")
 }

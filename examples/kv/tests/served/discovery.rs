@@ -1,6 +1,6 @@
 //! Machines that are started with the same options find each other.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::process::Stdio;
 use std::time::Instant;
@@ -68,9 +68,9 @@ fn they_form_a_cluster_follow_a_move_and_replace_the_dead() {
         return;
     }
     let _fourth = machines.start(3, 3);
-    wait_for("the fourth to stand by", || machines.members(1)?.contains("learner").then_some(()));
+    wait_for("the fourth to be a standby", || machines.members(1)?.contains("learner").then_some(()));
 
-    // It returns elsewhere. Nobody is told.
+    // It returns elsewhere. The test gives no member its new address.
     drop(first);
     let _first = machines.start(0, 4);
     let moved = format!("127.0.0.1:{}", machines.peers[4]);

@@ -26,7 +26,7 @@ pub(crate) fn client(cluster: &Cluster, words: &[&str]) -> Result<String, String
     answer_of(cluster.session_client().args(words))
 }
 
-/// Increments a counter until told to stop, line by line, and checks that each increment counts once. Returns how many.
+/// Increments a counter until the test stops it, line by line, and checks that each increment counts once. Returns how many.
 fn increment(mut client: Command, counter: &str, stop: &AtomicBool, answered: &AtomicU64) -> u64 {
     client.args(["--deadline", "120"]);
     let mut process = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kv starts");

@@ -1,6 +1,6 @@
 //! Clients that write and read a few keys that all of them share, and whether one order explains what they saw.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -65,10 +65,10 @@ impl Load {
     /// Waits until many more writes were answered.
     pub(crate) fn goes_on(&self) {
         let before = self.answered();
-        wait_for("writes to go on", || (self.answered() > before + 200).then_some(()));
+        wait_for("writes to continue", || (self.answered() > before + 200).then_some(()));
     }
 
-    /// One client: writes and reads, on whichever member answers, until told to stop.
+    /// One client: writes and reads, on whichever member answers, until the test stops it.
     pub(crate) fn run(&self, client: u64) {
         let mut connection: Option<Connection> = None;
         for turn in client.. {

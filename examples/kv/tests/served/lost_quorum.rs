@@ -1,6 +1,6 @@
 //! Two of three disks are lost for good, and a cluster is bootstrapped from the third, with the commands of docs/recovery.md.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Who is let in with which password or secret, and what a member says of those who are not.
+//! Which password or secret admits a client, and what a member logs of refused clients.
 
 use std::fs;
 use std::io::{Read, Write};

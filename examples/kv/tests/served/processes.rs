@@ -45,7 +45,7 @@ impl Cluster {
         Self::start_with(&[])
     }
 
-    /// The same with further options for each, in which `{id}` stands for its number and `{sessions}` for where it may
+    /// The same with further options for each, in which `{id}` is replaced by its number and `{sessions}` for where it may
     /// take sessions.
     pub(crate) fn start_with(limits: &[&str]) -> Self {
         Self::assembled(limits).started()
@@ -77,7 +77,7 @@ impl Cluster {
         self.leader();
         // A member that is not bootstrapped before another is killed waits for it.
         for id in MEMBERS {
-            wait_for("each to take part", || self.ask::<Option<String>>(id, &["GET", "nothing"]).ok());
+            wait_for("each to serve reads", || self.ask::<Option<String>>(id, &["GET", "nothing"]).ok());
         }
         println!("engine {}", DefaultEngine::NAME);
         self
@@ -125,7 +125,7 @@ impl Cluster {
             format!("{peer}={}", at(port))
         };
         let peers: Vec<String> = members.iter().map(peer).collect();
-        // A list and an option for each mean the same, and members that are told in either way understand each other.
+        // A list and an option for each mean the same, and members that are configured in either way understand each other.
         let peers = if id == 2 { vec![peers.join(",")] } else { peers };
         command.args(peers.iter().flat_map(|peer| ["--peer", peer]));
         let (own, sessions) = (id.to_string(), at(self.session_ports[id as usize - 1]));

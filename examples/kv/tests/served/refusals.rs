@@ -90,7 +90,7 @@ fn a_list_of_peers_that_contradicts_the_log_is_reported_and_the_log_counts() {
     command.args(["--peer", &format!("4=127.0.0.1:{nobody}")]);
     let mut process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
     wait_for("the member to serve", || cluster.connect(3).ok());
-    assert_eq!(cluster.ask(3, &["GET", "k"]), Ok("v".to_owned()), "it takes part as before");
+    assert_eq!(cluster.ask(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
     let said = last_output_of(&mut process);
     assert!(
         said.contains("--peer names the members {1, 2, 3, 4}, but the log says {1, 2, 3}; the log counts"),

@@ -1,6 +1,6 @@
 //! Members come and go by the commands of docs/membership.md, while clients write and read.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::path::Path;
 use std::thread::{scope, sleep};
@@ -45,7 +45,7 @@ fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
     println!("{count} writes answered, none later than {} ms after the one before", pause.as_millis());
     assert!(
         pause < 2 * ELECTION_TIMEOUT,
-        "writing stood still for {pause:?}, two election timeouts and more"
+        "writes stalled for {pause:?}, two election timeouts and more"
     );
     let members = cluster.admin(5, &["members"]).unwrap();
     let listed: Vec<&str> = members.lines().filter_map(|line| line.split(':').next()).collect();
@@ -81,7 +81,7 @@ fn a_wiped_member_reports_it_and_returns_once_it_is_added_again() {
     std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
     cluster.start_member(wiped);
     let told = format!("refused: node {wiped} is known by another disk");
-    wait_for("the member to be told", || {
+    wait_for("the member to learn of it", || {
         cluster.admin(wiped, &["status"]).ok().filter(|status| status.contains(&told))
     });
     if !can_change_members("a_wiped_member_reports_it_and_returns_once_it_is_added_again, its return") {
@@ -213,7 +213,7 @@ fn a_member_takes_a_snapshot_when_the_operator_says() {
     let said = cluster.admin(1, &["snapshot"]).unwrap();
     let upto = said.strip_prefix("the snapshot holds everything up to entry ").expect(&said);
     assert!(upto.starts_with(&newest(1).unwrap().to_string()), "{said}");
-    assert_eq!(newest(2), Some(first), "only who is asked takes one");
+    assert_eq!(newest(2), Some(first), "only the member that is asked takes one");
 }
 
 #[test]

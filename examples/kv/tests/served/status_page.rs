@@ -54,7 +54,7 @@ fn each_member_shows_how_it_stands_and_who_is_missing() {
         let mends = !DefaultEngine::CAPABILITIES.leader || status.contains(&format!(" remove {gone}\""));
         status.contains("\"state\":\"degraded\"") && status.contains("\"connection\":\"closed\"") && mends
     };
-    wait_for("the page to name who is gone", || get(&cluster, asked, "/status.json").filter(is_missed));
+    wait_for("the page to name the missing member", || get(&cluster, asked, "/status.json").filter(is_missed));
 
     let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("there are three");
     cluster.kill(last);
@@ -65,7 +65,7 @@ fn each_member_shows_how_it_stands_and_who_is_missing() {
 }
 
 #[test]
-fn whoever_reads_it_needs_a_password_if_clients_do() {
+fn its_readers_need_a_password_if_clients_do() {
     let options = ["--requirepass", "sesame", "--adminpass", "open", "--http", "{sessions}"];
     let cluster = Cluster::assembled(&options);
     let visit = || {

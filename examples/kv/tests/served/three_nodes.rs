@@ -40,7 +40,7 @@ impl Trio {
             assert_eq!(self.next_line(), format!("node {id} serves on 127.0.0.1:{port}"));
         }
         let said = self.next_line();
-        let (leads, advice) = said.split_once("; ").expect("who leads, and what to do");
+        let (leads, advice) = said.split_once("; ").expect("the leader, and what to do");
         let is_led = leads.starts_with("node ") && leads.ends_with(" leads");
         assert!(
             if DefaultEngine::CAPABILITIES.leader { is_led } else { leads == "all decide, nobody leads" },

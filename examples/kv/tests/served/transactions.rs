@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::differential::{Original, Wire, encode, words};
 use crate::processes::{Cluster, MEMBERS, command};
 
-/// Each line is said by the first or the second of two connections. At `0` nobody says anything, for so long that a lock ends.
+/// Each line is said by the first or the second of two connections. At `0` both are idle, for so long that a lock ends.
 const SCRIPT: &str = "
 1 EXEC
 1 DISCARD
@@ -141,7 +141,7 @@ fn each_is_answered_as_redis_answers_it() {
     let mut redis = [(); 2].map(|()| Wire::connect(original.port));
     let mut ours = [1, 2].map(|id| Wire::connect(cluster.client_port(id)));
     for line in SCRIPT.lines().filter(|line| !line.is_empty()) {
-        let (by, line) = line.split_once(' ').expect("who says it, and what");
+        let (by, line) = line.split_once(' ').expect("a connection and its command");
         if by == "0" {
             sleep(Duration::from_millis(200));
             continue;

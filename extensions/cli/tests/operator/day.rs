@@ -113,7 +113,7 @@ impl Day {
     }
 }
 
-/// Counts until it is told to end. Returns how often that was acknowledged, and how often it may have happened besides.
+/// Counts until the test stops it. Returns how often that was acknowledged, and how often it may have happened besides.
 fn count(runtime: &Runtime, client: Client<Sum>, ends: Arc<AtomicBool>) -> JoinHandle<(u64, u64)> {
     runtime.spawn(async move {
         let (mut acknowledged, mut unknown) = (0, 0);

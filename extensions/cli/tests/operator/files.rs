@@ -103,7 +103,7 @@ async fn no_node_begins_with_a_backup_before_all_wait() {
     let restoring = tokio::spawn(begins(first));
     let (code, told) = quorate(&format!("{address},{running}"), &format!("restore {file}")).await;
     let next = format!(
-        "these nodes run already: {running}. If they have begun with this backup, go on with the others: quorate restore {file} --endpoint {address}."
+        "these nodes run already: {running}. If they have begun with this backup, continue with the others: quorate restore {file} --endpoint {address}."
     );
     assert!(code == 1 && told.contains(&next), "{told}");
     let (code, told) = quorate(&format!("{address},{NOWHERE}"), &format!("restore {file}")).await;

@@ -43,7 +43,7 @@ async fn a_listener_that_strangers_can_use_warns_at_every_start() {
     let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
-    // Whether a client listener warns, and whether a restore listener does, which hears only those who may administer.
+    // Whether a client listener warns, and whether a restore listener does, which hears only operators.
     for (address, access, warns) in [
         ("0.0.0.0:0", ClientAccess::default(), [true, false]),
         ("0.0.0.0:0", open(), [true, true]),
@@ -59,7 +59,7 @@ async fn a_listener_that_strangers_can_use_warns_at_every_start() {
         let operators = RestoreListener::open(address, "counters", access.clone()).await.unwrap();
         assert_eq!([between - before, warnings() - between], warns.map(usize::from), "{address}, {access:?}");
         for (address, warns) in [clients.local_addr(), operators.local_addr()].into_iter().zip(warns) {
-            assert!(!warns || log.count("WARN", &format!("at {address}: whoever reaches it")) > 0);
+            assert!(!warns || log.count("WARN", &format!("neither secret nor certificate at {address}: ")) > 0);
         }
     }
 }

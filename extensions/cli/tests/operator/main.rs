@@ -1,6 +1,6 @@
 //! An operator's work with `quorate`, against a running cluster.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod changes;
 mod day;

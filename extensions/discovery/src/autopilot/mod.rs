@@ -105,7 +105,7 @@ impl Autopilot {
 
     /// Takes note of what the node and gossip say now. Followers do it, too, so that a new leader does not begin to count again.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
-        // A node that has not looked for a while, such as a paused one, does not know who was connected meanwhile.
+        // A node that has not looked for a while, such as a paused one, does not know which peers were connected meanwhile.
         let has_watched = now <= self.now + task::UNWATCHED_MAX;
         let since = |node| self.disconnected.get(&node).copied().filter(|_| has_watched).unwrap_or(now);
         let away = members.iter().filter(|member| !member.is_connected);

@@ -16,7 +16,7 @@ fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
     Machine { id, address, node, suspected_for, has_left: false, endpoint, started_at: 0, cluster: None }
 }
 
-/// The nodes 1 to 3 vote, and 4 stands by. Some are disconnected.
+/// The nodes 1 to 3 vote, and 4 is a standby. Some are disconnected.
 fn members(disconnected: &[u64]) -> Vec<Member> {
     let member = |node| Member {
         node: NodeId(node),

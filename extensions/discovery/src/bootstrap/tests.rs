@@ -38,7 +38,7 @@ impl Simulation {
         Self { rng, expected, machines, sent: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
     }
 
-    /// What gossip says: these machines, and who is at the seeds.
+    /// What gossip says: these machines, and which are at the seeds.
     fn view(&self, of: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
         let seen: Vec<u64> = (0..self.machines.len() as u64).filter(|machine| of(*machine)).collect();
         let candidate = |machine: &u64| Candidate {
@@ -152,7 +152,7 @@ fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
         let seeds = if half == 0 { [3] } else { [0] };
         simulation.run(Duration::from_secs(5), &seeds, |machine| usize::from(machine < 3), 0.0);
     }
-    assert_eq!(simulation.clusters().len(), 2, "machines with different lists of seeds are not told apart");
+    assert_eq!(simulation.clusters().len(), 2, "machines with different lists of seeds are not distinguished");
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(super) struct Log {
     leader: Option<usize>,
     /// When the machine at an address was last connected to a node.
     connected_at: BTreeMap<(MachineId, u64), Duration>,
-    /// The share of its looks at which the autopilot is told lies about the machines.
+    /// The share of its looks at which the autopilot gets false reports about the machines.
     pub(super) lies: f64,
     /// The addresses of machines whose node is about to learn of its removal.
     pub(super) told: BTreeSet<usize>,

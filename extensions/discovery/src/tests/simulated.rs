@@ -147,11 +147,11 @@ fn a_machine_that_was_removed_while_it_ran_stays_out_and_is_not_suspected() {
         network.log.told.insert(at);
         network.run(15 * SECOND);
         let state = network.kill(at);
-        assert!(network.is_whole(), "the machine that stood by has its vote, seed {seed}");
+        assert!(network.is_whole(), "the standby has its vote, seed {seed}");
         assert_eq!(network.run_until(20 * SECOND, is_any_suspected), None);
         network.start(at, Some(state));
         network.run(5 * SECOND);
-        assert!(network.is_whole() && !network.log.members[&2].is_voter, "started again, it stands by");
+        assert!(network.is_whole() && !network.log.members[&2].is_voter, "started again, it is a standby");
     }
 }
 

@@ -149,14 +149,14 @@ fn who_is_slow_or_asks_much_is_disconnected() {
     assert!(!send(page.local_addr(), &long).contains("200 OK"));
 
     let idle = TcpStream::connect(page.local_addr()).unwrap();
-    assert_eq!(code(&get(page.local_addr(), "/health")), "200", "whoever holds the only connection loses it");
+    assert_eq!(code(&get(page.local_addr(), "/health")), "200", "the client that holds the only connection loses it");
     drop(idle);
 }
 
 #[test]
 fn with_tls_nothing_is_answered_without() {
     let runtime = Runtime::new().unwrap();
-    // Stands for a handshake.
+    // Simulates a handshake.
     let tls = PageTls::new(|mut stream: tokio::net::TcpStream| async {
         if stream.read_u8().await? == 0x16 { Ok(stream) } else { Err(io::ErrorKind::InvalidData.into()) }
     });

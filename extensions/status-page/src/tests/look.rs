@@ -19,7 +19,7 @@ use crate::password::from_base64;
 use crate::respond::{PAGE, PAGE_POLICY};
 use crate::{PagePassword, StatusPageConfig};
 
-/// What stands between two marks.
+/// The text between two marks.
 fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
     text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("both are there").0
 }
@@ -30,7 +30,7 @@ fn the_policy_names_the_style_and_the_program_of_the_page() {
         let held = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
         let named = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
         let hash = Sha256::digest(held);
-        let right = format!("openssl dgst -sha256 -binary | base64, over what stands in <{kind}>");
+        let right = format!("openssl dgst -sha256 -binary | base64, over the content of <{kind}>");
         assert_eq!(
             from_base64(named.as_bytes()).as_deref(),
             Some(&hash[..]),
@@ -66,7 +66,7 @@ fn with_markup() -> Scripted {
     Scripted { cluster: MARKUP, status: status.into(), answers: true }
 }
 
-/// Texts that stand out too little from their ground, by the contrast that WCAG 2 defines and asks of small text (AA).
+/// Texts that differ too little from their ground, by the contrast that WCAG 2 defines and asks of small text (AA).
 const FAINT: &str = r#"(() => {
   const parts = color => color.match(/[\d.]+/g).map(Number);
   const light = ([r, g, b]) => [r, g, b].map(c => (c /= 255) <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4)

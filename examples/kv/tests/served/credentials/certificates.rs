@@ -175,7 +175,7 @@ fn at_sighup_certificates_of_no_use_are_refused_and_the_old_ones_stay() {
     for whom in ["members", "clients"] {
         let begins = format!("kv: node 3: for {whom}: the node's certificate cannot be read as PEM");
         let said = lines.find(|line| line.starts_with(&begins)).expect("it says so for each");
-        assert!(said.ends_with("; it goes on with what it had"), "{said}");
+        assert!(said.ends_with("; it keeps the previous credentials"), "{said}");
     }
     cluster.set(3, "k", "v");
     crate::processes::kill(&mut process);
