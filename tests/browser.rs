@@ -1,6 +1,6 @@
 //! [`Browser`]: headless Chromium, for tests of pages. It is driven over two pipes by its DevTools protocol.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::env;
 use std::fs;

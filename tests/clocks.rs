@@ -1,7 +1,7 @@
 //! Members whose wall clocks are wrong: no request waits for them, nothing expires early, and they log it.
 
 #![cfg(feature = "__engine")]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -183,7 +183,7 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), goes_on).await.expect("it stands still");
+    tokio::time::timeout(Duration::from_secs(30), goes_on).await.expect("it stalls");
     node.shutdown().await;
 }
 
@@ -232,7 +232,7 @@ impl Alone {
     }
 
     /// The last entry, and how many bytes a snapshot takes.
-    fn stands(&self) -> (Index, usize) {
+    fn log_size(&self) -> (Index, usize) {
         let mut bytes = Vec::new();
         self.applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
         (self.applier.applied(), bytes.len())
@@ -243,16 +243,16 @@ impl Alone {
 fn ended_sessions_are_dropped_without_writes() {
     let mut alone = Alone::start();
     alone.pass(Duration::from_secs(5));
-    let before = alone.stands();
+    let before = alone.log_size();
     for idle_max_ms in [10_000, 20_000, 30_000] {
         let open = SessionOp::Open { idle_max_ms };
         alone.replica.propose_in_session(alone.now, open, Bytes::new(), 1);
     }
     alone.pass(Duration::from_secs(5));
-    let opened = alone.stands();
+    let opened = alone.log_size();
     assert!(opened.1 > before.1);
     alone.pass(Duration::from_secs(3600));
-    let (last, bytes) = alone.stands();
+    let (last, bytes) = alone.log_size();
     assert_eq!(bytes, before.1);
     // After a minute, two, four, and so on.
     assert!(last.since(opened.0) <= 6, "an idle log grows from {} to {last}", opened.0);

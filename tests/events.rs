@@ -1,6 +1,6 @@
 //! An election, a new leader, a stop: one clear line each. Nothing per entry.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -114,7 +114,7 @@ async fn one_line_per_event_and_none_per_entry() {
         nodes[leader].shutdown().await;
         let rest = nodes[(leader + 1) % 3].clone();
         tokio::time::timeout(Duration::from_secs(60), rest.propose(1)).await.unwrap().unwrap();
-        assert!(leaders(&journal.told()) > led, "the new leader is told of: {:?}", journal.told());
+        assert!(leaders(&journal.told()) > led, "the new leader is logged: {:?}", journal.told());
     }
 }
 
@@ -269,8 +269,8 @@ async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
     };
     assert_eq!(who("applies"), all);
     assert_eq!(who("is written"), all);
-    assert!(who("is read").is_superset(&joined), "who joined was sent a snapshot");
-    assert!(who("is read").is_subset(&all), "nobody else reads: {:?}", who("is read"));
+    assert!(who("is read").is_superset(&joined), "the node that joined was sent a snapshot");
+    assert!(who("is read").is_subset(&all), "no other node reads: {:?}", who("is read"));
 }
 
 #[cfg(feature = "file")]
@@ -341,7 +341,7 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
         let (mut told, all) = (refusals(id), refusals(id).len());
         told.sort();
         told.dedup();
-        assert_eq!(told.len(), all, "a refusal is told twice: {:?}", journal.told());
+        assert_eq!(told.len(), all, "a refusal is logged twice: {:?}", journal.told());
     }
     let lines = journal.lines().into_iter().filter(|line| line.by.contains("transport_tcp"));
     let lines: Vec<Line> = lines.collect();

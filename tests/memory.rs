@@ -1,7 +1,7 @@
 //! What a cluster holds in memory: what its budgets say, and a constant beside them, whatever is asked of it.
 
 #![cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[cfg(feature = "client")]
 #[path = "memory/clients.rs"]
@@ -197,7 +197,7 @@ fn shelf(cluster: &str, log: FileLog) -> Node<Shelf> {
     node.options(options()).start().unwrap()
 }
 
-/// Moves a backup on, and goes on with it only when a write has been answered: after each of its mebibytes.
+/// Moves a backup on, and continues it only when a write has been answered: after each of its mebibytes.
 async fn move_between_writes(node: &Node<Shelf>, mut from: DuplexStream, to: &mut File) {
     while tokio::io::copy(&mut (&mut from).take(MIB as u64), to).await.unwrap() > 0 {
         node.propose(Raw(Bytes::from_static(b"small"))).await.unwrap();

@@ -1,6 +1,6 @@
 //! Counts reach the facade, and are those that `docs/monitoring.md` lists.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -72,7 +72,7 @@ async fn what_is_counted_is_what_is_documented() {
     let leaders = levels.filter(|(key, .., value)| {
         key.key().name() == "quorate_is_leader" && *value == DebugValue::Gauge(1.0.into())
     });
-    assert_eq!(leaders.count(), 0, "who has stopped leads nobody");
+    assert_eq!(leaders.count(), 0, "a stopped node is no leader");
 }
 
 /// Records how often each counter was touched, like exporters that drop the others.

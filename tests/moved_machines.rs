@@ -1,7 +1,7 @@
 //! All machines get new addresses at once, and the members are started with today's list. From then on they need none.
 
 #![cfg(all(feature = "raft", feature = "tcp", feature = "file"))]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

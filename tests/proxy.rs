@@ -117,7 +117,7 @@ async fn carry(
         tokio::select! {
             end = pump(&mut near_in, &mut far_out, faults.clone()) => end,
             end = pump(&mut far_in, &mut near_out, faults) => match end {
-                End::Late(..) => End::Closed, // answers to nobody
+                End::Late(..) => End::Closed, // no client is left to answer
                 end => end,
             },
         }

@@ -1,6 +1,6 @@
 //! Recordings of runs: they change nothing of the run, and a browser shows what is in them.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use consensus_api::NodeId;
 use quorate::Raft;

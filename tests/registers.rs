@@ -1,6 +1,6 @@
 //! Registers on files: a node loses its disk, and comes back with what the others hold.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
     stop(three).await;
     one.change("a", Change::Put("kept".into())).await.unwrap();
 
-    // Only node 1 remembers, and it is away: nothing is answered by those who do not.
+    // Only node 1 remembers, and it is away: the nodes that forgot answer nothing.
     stop(two).await;
     std::fs::remove_dir_all(dir.path().join("2")).unwrap();
     stop(one).await;
@@ -71,7 +71,7 @@ async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
     assert_eq!(two.read("a").await.unwrap().value, Some("kept".into()), "it is known by its new disk");
 }
 
-/// A log on a disk that does as it is told.
+/// A log on a disk that the test controls.
 struct Told {
     log: MemoryLog,
     does: Arc<AtomicU8>,
@@ -141,7 +141,7 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
     let mut options = Vec::new();
     let _ = RegistersConfig::default().choose(&mut |option, range| {
-        // Nodes that repeat a lost message after a year serve nobody before.
+        // Nodes that repeat a lost message after a year serve no request before.
         let most = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
         options.extend([(option, *range.start()), (option, most)]);
         None
@@ -194,7 +194,7 @@ async fn a_full_disk_and_the_end_of_a_node_are_told() {
     let named = Registers::new_change_id().unwrap();
     let again = keepers[0].retry_change("a", named, put("1")).await;
     assert_eq!(again, Err(RegisterError::Unknown), "it may have happened the first time");
-    assert_eq!(keepers[1].change("a", put("2")).await.unwrap().version, 2, "the others go on");
+    assert_eq!(keepers[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
     does.store(WORKS, Ordering::Relaxed);
     assert_eq!(keepers[0].change("a", put("3")).await.unwrap().version, 3);
 

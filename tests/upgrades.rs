@@ -2,7 +2,7 @@
 //! that begins with a backup.
 
 #![cfg(all(feature = "__engine", feature = "file"))]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[path = "upgrades/given_state.rs"]
 mod given_state;
@@ -282,7 +282,7 @@ async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: 
     let back = members.first::<E>(1);
     let why = why_it_stopped(&back).await;
     assert!(why.contains("this node runs version 0; start it with version 1 or a later one"), "{why}");
-    assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others go on");
+    assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
     assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "with what was agreed");
 
     two.take_snapshot().await.unwrap();

@@ -18,7 +18,7 @@
 //! | `disk 1 round 7 snapshot 10 log 4 4 5` | node 1 begins again, on a disk in round 7 with a snapshot of all up to entry 10, and entries of these rounds behind it |
 //! | `disk 1 round 7` | node 1 loses its power and begins again on what its disk holds, but in round 7 |
 //! | `timeout 1` | time passes for all until node 1 has waited long enough, and only it notices |
-//! | `tick` | a heartbeat's time passes, and whoever is due notices |
+//! | `tick` | a heartbeat's time passes, and the timers that are due fire |
 //! | `propose 1 x` | a client proposes `x` at node 1 |
 //! | `read 1` | a client reads at node 1 |
 //! | `deliver`, `deliver 1 2` | what is on its way arrives (from 1 to 2), not what follows from it |

@@ -80,7 +80,7 @@ pub(crate) async fn operators_change_the_members_through_any_of_them<E: Engine>(
     let refused = operator.members().await.unwrap_err();
     assert!(refused.to_string().contains("secret"), "the next one knows no secret: {refused}");
 
-    // By default nobody administers.
+    // By default no client may administer.
     let stranger = AdminClient::remote("counters", [cluster.address(4).to_string()], None);
     let refused = stranger.remove(4).await.unwrap_err();
     assert!(refused.to_string().contains("may write, not administer"), "{refused}");

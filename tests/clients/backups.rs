@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, copy, duplex};
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};
 
-/// A text that grows by as many letters as it is told.
+/// A text that grows by as many letters as a command asks for.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Text(String);
 
@@ -137,7 +137,7 @@ pub(crate) async fn a_backup_whose_connection_breaks_is_none<E: Engine>() {
     assert!(broken.contains("broke after") && broken.contains("back up again"), "{broken}");
     assert!(BackupInfo::read(&*file).await.unwrap_err().to_string().contains("is cut off after"));
 
-    // Nobody gets the state, or gives one, who may not administer.
+    // Only an operator gets the state, or gives one.
     let access = ClientAccess::default().anonymous(Permission::Write);
     let open = ClientListenerConfig::default().open_with_access(ANY, nodes[1].clone(), access.clone());
     let refused = admin(open.await.unwrap().local_addr()).backup(&mut file).await.unwrap_err().to_string();

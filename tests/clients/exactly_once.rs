@@ -73,7 +73,7 @@ pub(crate) async fn a_counter_is_incremented_exactly_as_often_as_it_was_told<E: 
         seen.extend(values);
     }
     println!("{told} increments through {faults} faults in {:?}", begun.elapsed());
-    assert_eq!(clients[0].query(&()).await, Ok(told), "the counter stands at what it was told");
+    assert_eq!(clients[0].query(&()).await, Ok(told), "the counter has the value that was answered");
     assert_eq!(seen, (1..=told).collect(), "each increment had an answer of its own");
     assert!(told > 100 && faults > 3, "{told} increments through {faults} faults show nothing");
 }
@@ -101,7 +101,7 @@ pub(crate) async fn an_expired_session_is_replaced_when_nothing_can_have_happene
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let long = client.execute(&LONG).await.unwrap();
-    assert_eq!(long.1.len(), 2 << 20, "an answer that is not remembered reaches whoever waits for it");
+    assert_eq!(long.1.len(), 2 << 20, "an answer that is not remembered reaches the client that waits for it");
     let late = ClientOptions { deadline: Duration::from_millis(1), ..forgetful };
     let client: Client<Counter> = Client::remote("counters", [(1_u64, "127.0.0.1:1")], late);
     let refused = client.execute(&1).await.unwrap_err();
@@ -123,7 +123,7 @@ pub(crate) async fn a_client_continues_while_all_members_are_replaced<E: Engine>
         let members = (old + 1..=new).map(|id| (id, cluster.address(id).to_string()));
         client.set_members(Remote::members("counters", members));
         cluster.stop(old).await;
-        client.execute(&0).await.expect("it reaches those who are left");
+        client.execute(&0).await.expect("it reaches the remaining members");
     }
     end.store(true, Ordering::Relaxed);
     let seen = worker.await.unwrap();

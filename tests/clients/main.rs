@@ -1,7 +1,7 @@
 //! Clients in other processes than the members: exactly once through stops, partitions and lost answers; and
 //! client listeners that get invalid input. Every chapter is mounted once per engine.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod access;
 mod backups;

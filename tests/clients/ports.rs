@@ -50,7 +50,7 @@ pub(crate) async fn garbage_is_refused_and_the_port_stays_open<E: Engine>() {
     stream.write_all(&hello("others")).await.unwrap();
     let refusal = String::from_utf8_lossy(&last_words(&mut stream).await).into_owned();
     assert!(refusal.contains("it belongs to the cluster counters, not to others"), "{refusal}");
-    assert!(cluster.client(quick()).execute(&1).await.is_ok(), "the port goes on");
+    assert!(cluster.client(quick()).execute(&1).await.is_ok(), "the port still serves");
 }
 
 pub(crate) async fn an_announced_request_that_never_comes_delays_no_client<E: Engine>() {
@@ -199,7 +199,7 @@ pub(crate) async fn what_members_refuse_reaches_the_client<E: Engine>() {
 }
 
 pub(crate) async fn silent_strangers_keep_no_client_out<E: Engine>() {
-    // Nobody's time is up during this test.
+    // No timeout expires during this test.
     let frame_max = Duration::from_secs(3600);
     let options = ClientPortOptions { connections_max: 1, frame_max, ..ClientPortOptions::default() };
     let cluster = Cluster::start::<E>(options).await;

@@ -76,7 +76,7 @@ pub(crate) async fn a_backup_under_load_lacks_nothing_on_any_engine<E: Engine>()
     let before = *answered.borrow();
     let mut backup = Vec::new();
     let info = nodes[1].backup(&mut backup).await.unwrap();
-    answered.wait_for(|count| *count > before + 50).await.expect("writes go on");
+    answered.wait_for(|count| *count > before + 50).await.expect("writes continue");
     drop(answered);
     writing.await.unwrap();
     stop(nodes).await;

@@ -66,10 +66,10 @@ pub(crate) async fn a_panicking_read_fails_alone<E: Engine>() {
     nodes[0].propose(number(1)).await.unwrap();
     let answer = nodes[0].read(|ledger| assert!(ledger.0.is_empty(), "on purpose")).await;
     assert!(matches!(answer, Err(Error::Refused { .. })), "{answer:?}");
-    assert_eq!(nodes[0].propose(number(2)).await, Ok(2), "the node goes on");
+    assert_eq!(nodes[0].propose(number(2)).await, Ok(2), "the node continues");
 }
 
-/// A log in memory whose writes fail or hang when told to.
+/// A log in memory whose writes fail or hang on demand.
 #[derive(Clone, Default)]
 struct Fickle {
     log: Arc<Mutex<Image>>,
@@ -145,7 +145,7 @@ pub(crate) async fn a_leader_whose_disk_hangs_gives_way<E: Engine>() {
     let first = leader(&nodes).await;
     let at = nodes.iter().position(|node| node.id() == first.id()).unwrap();
     logs[at].mood.store(HANG, Ordering::SeqCst);
-    // Two healthy disks are a quorum: the write stands, though the leader's own disk never answers.
+    // Two healthy disks are a quorum: the write is committed, though the leader's own disk never answers.
     drop(first.propose(number(1)));
     let mut status = first.watch();
     status.wait_for(|status| status.role != Role::Leader).await.unwrap();

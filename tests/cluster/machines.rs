@@ -75,13 +75,13 @@ fn diary<E: Engine>(dir: &Path, machine: Diary) -> Result<Node<Diary>, StartErro
 
 pub(crate) async fn a_machine_that_keeps_its_state_is_not_replayed<E: Engine>() {
     let (dir, machine) = (tempfile::tempdir().unwrap(), Diary::default());
-    for life in 0..4 {
+    for incarnation in 0..4 {
         let node = diary::<E>(dir.path(), machine.clone()).unwrap();
-        for number in life * 10..life * 10 + 10 {
+        for number in incarnation * 10..incarnation * 10 + 10 {
             assert_eq!(node.propose(number).await, Ok(number + 1));
         }
         let kept = node.read(|diary| diary.0.lock().unwrap().numbers.clone()).await;
-        assert_eq!(kept, Ok((0..life * 10 + 10).collect()));
+        assert_eq!(kept, Ok((0..incarnation * 10 + 10).collect()));
         let refused = node.propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new()).await;
         assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
         node.shutdown().await;
@@ -128,7 +128,7 @@ impl StateMachine for Forgetful {
 pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let eager = CompactionPolicy { snapshot_every_entries: 5, keep_bytes: 0, ..CompactionPolicy::default() };
-    for life in 0..2 {
+    for incarnation in 0..2 {
         let builder = Node::builder("forgetful", 1, [1], Forgetful::default());
         // Builds for development do so of themselves.
         let builder = if cfg!(debug_assertions) { builder } else { builder.proofread_snapshots() };
@@ -136,7 +136,7 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
         let node = builder.storage(log).transport(LocalNetwork::new().transport(1)).engine::<E>();
         let node = node.options(Options { compaction: eager, ..Options::default() }).start().unwrap();
         for add in 1..=20 {
-            assert_eq!(node.propose(1).await, Ok(life * 20 + add), "nothing is lost");
+            assert_eq!(node.propose(1).await, Ok(incarnation * 20 + add), "nothing is lost");
         }
         let refused = node.take_snapshot().await.unwrap_err();
         assert!(refused.to_string().contains("its last field is missing"), "{refused}");

@@ -1,6 +1,6 @@
 //! Clusters of real nodes, from end to end. Every chapter is mounted once per engine.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod addresses;
 mod backups;

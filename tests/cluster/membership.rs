@@ -316,7 +316,7 @@ pub(crate) async fn a_change_whose_leader_is_lost_ends_in_moments<E: Engine>() {
     let members = Members::found::<E>(&[1, 2, 3]);
     let leader = members.node(1).wait_for_leader().await.unwrap().0;
     let asks = members.node(leader % 3 + 1);
-    asks.add_learner(4, "").await.unwrap(); // nobody: it never catches up
+    asks.add_learner(4, "").await.unwrap(); // no such node runs: it never catches up
     let change = tokio::spawn({
         let asks = asks.clone();
         async move { asks.promote(4).await }

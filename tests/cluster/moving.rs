@@ -55,7 +55,7 @@ async fn a_ledger_moves_from_raft_to_multi_paxos_and_back() {
     let nodes = start::<MultiPaxos>(paxos.path());
     holds(&nodes, 40).await;
     let later = write_and_stop(nodes, 40..80).await;
-    assert!(later > covered, "entries go on counting");
+    assert!(later > covered, "indexes continue");
     // What is moved is there after a restart too.
     let nodes = start::<MultiPaxos>(paxos.path());
     holds(&nodes, 80).await;

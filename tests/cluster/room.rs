@@ -35,7 +35,7 @@ async fn fill(node: &Node<Ledger>) -> u64 {
         match node.propose((count, vec![7; 4000])).await {
             Ok(_) => {}
             Err(error) => {
-                assert_eq!(error, Error::StorageFull, "a full disk is told before anything is lost");
+                assert_eq!(error, Error::StorageFull, "a full disk is reported before anything is lost");
                 return count;
             }
         }
@@ -52,7 +52,7 @@ pub(crate) async fn a_full_disk_refuses_requests_and_takes_them_again_once_there
     plan.set_room(Some(1 << 20));
     let answered = fill(&node).await;
     assert!(answered > 100, "{answered}");
-    assert_eq!(node.read(|ledger| ledger.0.len()).await.unwrap() as u64, answered + 1, "reads go on");
+    assert_eq!(node.read(|ledger| ledger.0.len()).await.unwrap() as u64, answered + 1, "reads continue");
     plan.set_room(None);
     until_room(&node, 1_000_000).await;
     let written = node.read(|ledger| ledger.0.clone()).await.unwrap();

@@ -14,7 +14,7 @@ use std::time::Instant;
 use quorate::{Engine, NodeId};
 use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
-/// States that a search may see: small enough for an ordinary test run, unless told otherwise.
+/// States that a search may see: small enough for an ordinary test run, by default.
 fn states_max() -> usize {
     let told = std::env::var("QUORATE_STATES").ok().and_then(|states| states.parse().ok());
     told.unwrap_or(12_000)

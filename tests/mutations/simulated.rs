@@ -19,7 +19,7 @@ pub(crate) struct Hunt {
     pub(crate) first: Option<(u64, &'static str, String)>,
 }
 
-/// Runs `least` seeds, and goes on up to `most` until one of them shows the bug.
+/// Runs `least` seeds, and continues up to `most` until one of them shows the bug.
 pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
     let mut hunt = Hunt::default();
     while hunt.seeds < least || (hunt.caught == 0 && hunt.seeds < most) {

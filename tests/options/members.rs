@@ -118,7 +118,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
                     words.clear();
                     break;
                 }
-                sleep(self.options.timing.heartbeat * 10).await; // what was begun goes on meanwhile
+                sleep(self.options.timing.heartbeat * 10).await; // what was begun continues meanwhile
             }
             if !words.is_empty() {
                 return Err(format!("{step} fails: {words}"));

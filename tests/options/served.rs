@@ -51,7 +51,7 @@ struct Parts {
     client: ClientConfig,
 }
 
-/// Waits are told by the least of their range.
+/// Waits are given as the least of their range.
 const MILLISECOND: u128 = 1_000_000;
 /// A log fills the segment that comes next with zeros.
 const SEGMENT_BYTES_MAX: u128 = 1 << 20;

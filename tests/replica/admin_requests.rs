@@ -96,7 +96,7 @@ pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
         trio.connect(&[stays, other]);
         trio.pass(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
         while [0, gone].contains(&trio.leader_of(stays)) {
-            trio.pass(STEP); // the next one is asked at once, when it cannot tell yet who answers
+            trio.pass(STEP); // the next one is asked at once, when it cannot tell yet which members answer
         }
         let remove = |node| AdminRequest::Remove { node: NodeId(node) };
         trio.ask(stays, remove(other));

@@ -127,7 +127,7 @@ pub(crate) fn a_refused_command_has_one_effect_at_most<E: Engine>() {
         assert!(refusals > 0, "{}: nothing was refused", E::NAME);
         let count = usize::from(trio.is_answered(7));
         assert_eq!(effects(&trio, 7).0, [count; 3], "{}: {:?}", E::NAME, trio.failure(7));
-        assert!(count == 1 || trio.failure(7).is_some(), "{}: nobody was told", E::NAME);
+        assert!(count == 1 || trio.failure(7).is_some(), "{}: the client got no answer", E::NAME);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Replicas driven step by step: former bugs between members. Every chapter is mounted once per engine.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod addresses;
 mod admin_requests;

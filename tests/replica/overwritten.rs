@@ -43,7 +43,7 @@ fn what_waited_for_its_write_is_not_said_in_another_term() {
 fn what_waited_for_its_write_is_said_once_that_is_durable() {
     let (mut trio, leader, _) = with_a_write_under_way();
     let told = trio.end_stall();
-    assert!(told.contains(&leader), "the leader is told: {told:?}");
+    assert!(told.contains(&leader), "the leader gets the acknowledgement: {told:?}");
 }
 
 /// A leader that is cut off continues to append entries to its log. Its successor removes them, also from memory.

@@ -67,9 +67,9 @@ pub(crate) fn a_snapshot_that_cannot_be_taken_is_reported_with_the_cause<E: Engi
     pair.leader.take_snapshot(2);
     pair.run(8);
     assert_eq!(told(&pair), 2, "but may ask again");
-    pair.leader.stop("it was told to".to_owned());
+    pair.leader.stop("the test stopped it".to_owned());
     pair.run(1);
-    assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "it was told to".into() }))]);
+    assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "the test stopped it".into() }))]);
 }
 
 pub(crate) fn without_anything_applied_there_is_nothing_to_take_and_too_many_are_refused<E: Engine>() {

@@ -45,7 +45,7 @@ pub(crate) fn a_wiped_disk_cannot_vote_and_reports_it<E: Engine>() {
     assert!(notes.contains("bring the old disk back, or remove node 1 and add it again"), "{notes}");
     trio.connect(&[1, 2, 3]);
     trio.pass(LONG);
-    assert!(!trio.disk(1).is_bootstrapped(), "{}: it takes part all the same", E::NAME);
+    assert!(!trio.disk(1).is_bootstrapped(), "{}: it can vote all the same", E::NAME);
     trio.connect(&[1, 3]);
     nothing_is_lost(&mut trio);
 }

@@ -54,7 +54,7 @@ fn sample<E: Engine>() {
     let mut counts = BTreeMap::new();
     let lacks = |counts: &_| absent(counts, E::CAPABILITIES, cfg!(feature = "file"));
     while seeds < SEEDS_MIN || begin.elapsed() < time() || (seeds < SEEDS_MAX && !lacks(&counts).is_empty()) {
-        // Whoever lost a disk needs time to be added again.
+        // A member that lost a disk needs time to be added again.
         let mut plan = plan(seeds, if seeds % 20 == 19 { 12_000 } else { 3000 });
         // In runs this short disks rot and get lost too rarely.
         let faults = plan.faults();

@@ -44,7 +44,7 @@ const ARROWS: [(&str, &[&str], &[&str]); 14] = [
     ),
 ];
 
-/// Programs, tests and measurements: nobody builds on them, so they may use all of ours.
+/// Programs, tests and measurements: no crate builds on them, so they may use all of ours.
 const LEAVES: [&str; 8] = [
     "quorate-tests",
     "benches",
@@ -92,7 +92,7 @@ fn testkit_complaint(source: &Source) -> Option<String> {
     (below && names_it).then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
 }
 
-/// Who uses `quorate` alone can set only what it exports.
+/// A service that uses `quorate` alone can set only what it exports.
 fn facade_complaints(source: &Source, facade: &str) -> Vec<String> {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     let code = source.code_outside_tests();
@@ -130,7 +130,7 @@ fn every_crate_of_the_table_exists() {
 }
 
 #[test]
-fn what_the_testkit_stands_on_uses_it_from_its_tests_folder_only() {
+fn what_the_testkit_builds_on_uses_it_from_its_tests_folder_only() {
     assert_none(files("rs").iter().filter_map(testkit_complaint));
 }
 

@@ -1,4 +1,4 @@
-//! What went wrong in other implementations stands in `raft/incidents.md` and `paxos/src/pitfalls.rs`: each row names tests that
+//! What went wrong in other implementations is listed in `raft/incidents.md` and `paxos/src/pitfalls.rs`: each row names tests that
 //! exist, or says why it needs none, and seeded bugs that are caught.
 
 use crate::assert_none;

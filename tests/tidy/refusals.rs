@@ -31,7 +31,7 @@ fn said(source: &Source) -> Vec<String> {
     literals.filter(|(at, _)| !is_claim(at)).map(|(_, text)| text).collect()
 }
 
-/// Why a node does not take up a log: what stands in functions that refuse one.
+/// Why a node does not take up a log: the texts in functions that refuse one.
 fn reasons(source: &Source) -> Vec<String> {
     if !STARTERS.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();

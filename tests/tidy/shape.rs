@@ -70,7 +70,7 @@ pub(crate) fn body_at(signature: &str) -> Option<usize> {
 }
 
 /// Whether a reader can skip the seeded bug in this line: it is the whole condition of a statement, or changes a condition after the fact.
-fn bug_stands_alone(line: &str) -> bool {
+fn bug_is_alone(line: &str) -> bool {
     let Some((before, bug)) = line.split_once("mutated(\"") else { return true };
     let before = before.trim_start();
     let is_statement = before.trim_end_matches('!') == "if " && bug.ends_with("\") {");
@@ -79,13 +79,13 @@ fn bug_stands_alone(line: &str) -> bool {
 }
 
 fn hidden_bugs(source: &Source) -> Vec<String> {
-    let lines = source.text.lines().enumerate().filter(|(_, line)| !bug_stands_alone(line));
+    let lines = source.text.lines().enumerate().filter(|(_, line)| !bug_is_alone(line));
     let complaint = |(at, _)| format!("{}:{}: put the seeded bug on a line of its own", source.path, at + 1);
     lines.map(complaint).collect()
 }
 
 #[test]
-fn seeded_bugs_stand_on_lines_of_their_own() {
+fn seeded_bugs_are_on_lines_of_their_own() {
     for hidden in [
         r#"    if is_ready || mutated("raft/ready-too-early") {"#,
         r#"    if mutated("raft/ready-too-early") && !is_ready {"#,
@@ -93,7 +93,7 @@ fn seeded_bugs_stand_on_lines_of_their_own() {
         r#"        Some(_) if mutated("raft/ready-too-early") => return,"#,
         r#"    is_ready &= mutated("raft/ready-too-early");"#, // without this line it would be wrong
     ] {
-        assert!(!bug_stands_alone(hidden), "{hidden}");
+        assert!(!bug_is_alone(hidden), "{hidden}");
     }
     assert_none(files("rs").iter().filter(|source| !source.is_test()).flat_map(hidden_bugs));
 }

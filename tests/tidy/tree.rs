@@ -29,12 +29,12 @@ impl Source {
         self.path.split('/').any(|part| matches!(part, "tests" | "benches" | "tests.rs"))
     }
 
-    /// The text with comments and literals blanked out; all else stands where it stood.
+    /// The text with comments and literals blanked out; all else keeps its position.
     pub(crate) fn code(&self) -> String {
         self.opaque().into_iter().fold(self.text.clone(), blank)
     }
 
-    /// Where its comments and literals stand.
+    /// The positions of its comments and literals.
     fn opaque(&self) -> Vec<Range<usize>> {
         let (mut found, mut at) = (Vec::new(), 0);
         while let Some(next) = self.text[at..].chars().next() {
@@ -45,7 +45,7 @@ impl Source {
         found
     }
 
-    /// What stands between quotes, outside tests, and where.
+    /// The text between quotes, outside tests, and where.
     pub(crate) fn literals(&self) -> Vec<(usize, String)> {
         let tests = tests_in(&self.code());
         let literals = self.opaque().into_iter().filter(|range| {
@@ -56,7 +56,7 @@ impl Source {
         literals.map(|range| (range.start, unquoted(&self.text[range]))).collect()
     }
 
-    /// The code without what stands under `#[cfg(test)]`.
+    /// The code without the items under `#[cfg(test)]`.
     pub(crate) fn code_outside_tests(&self) -> String {
         let code = self.code();
         tests_in(&code).into_iter().fold(code, blank)
@@ -71,7 +71,7 @@ fn blank(mut text: String, part: Range<usize>) -> String {
     text
 }
 
-/// What stands under `#[cfg(test)]`.
+/// The items under `#[cfg(test)]`.
 fn tests_in(code: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = Vec::new();
     for (start, _) in code.match_indices("#[cfg(test)]") {
@@ -145,12 +145,12 @@ pub(crate) fn block_len(code: &str) -> usize {
     code.len()
 }
 
-/// The names that stand between backticks.
+/// The names between backticks.
 pub(crate) fn in_backticks(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
-/// The number of the line at which `at` stands.
+/// The number of the line that contains `at`.
 pub(crate) fn line_of(text: &str, at: usize) -> usize {
     text[..at].matches('\n').count() + 1
 }

@@ -1,4 +1,4 @@
-//! Services that state no version, and change an enum that stands inside their commands.
+//! Services that state no version, and change an enum inside their commands.
 
 use std::marker::PhantomData;
 

@@ -68,7 +68,7 @@ mod more {
     );
 }
 
-/// What a member answers, once it is known who reads the command.
+/// What a member answers, once it is known which members can read the command.
 pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command) -> String {
     match timeout(Duration::from_secs(60), node.propose(command)).await.expect("an answer") {
         Err(Error::Refused { reason }) => reason,

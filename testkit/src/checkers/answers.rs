@@ -12,11 +12,11 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
         match (&operation.result, ledger.applied.get(&op)) {
             (Outcome::Wrote(answer), at) => {
                 require(at == Some(&(answer.0, answer.1)), "nothing acknowledged is lost", || {
-                    format!("command {op} was answered {answer:?}, and stands at {at:?}")
+                    format!("command {op} was answered {answer:?}, and is at {at:?}")
                 })?;
             }
             (Outcome::Failed, at) => require(at.is_none(), "what was refused did not happen", || {
-                format!("command {op} of {operation:?} stands at {at:?}")
+                format!("command {op} of {operation:?} is at {at:?}")
             })?,
             _ => {}
         }

@@ -40,7 +40,7 @@ fn by_witness(history: &History) -> Checked {
         }
         let (before, earlier) = newest;
         require(place >= before, "linearizable", || {
-            format!("operation {op} stands at {place}, though {earlier} at {before} was answered before")
+            format!("operation {op} is at {place}, though {earlier} at {before} was answered before")
         })?;
     }
     Ok(())

@@ -246,7 +246,7 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(sessions::NAME) { sessions::unanswered(ticket, request, reply) } else { Ok(()) }
     }
 
-    /// An operator was told that an admin request is done.
+    /// A node answered an operator that an admin request is done.
     pub(crate) fn done(&self, asked: &Asked) -> Checked {
         if self.watch.has(transfers::NAME) { self.transfers.done(asked) } else { Ok(()) }
     }

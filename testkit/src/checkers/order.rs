@@ -14,7 +14,7 @@ pub(super) fn ended(history: &History) -> Checked {
         if let Outcome::Wrote((index, offset, _)) = operation.result {
             let before = newest.insert(operation.asked, (index, offset));
             require(before < Some((index, offset)), "first in, first out", || {
-                format!("command {op} stands at {index}.{offset}, an earlier one at {before:?}")
+                format!("command {op} is at {index}.{offset}, an earlier one at {before:?}")
             })?;
         }
     }

@@ -43,10 +43,10 @@ pub(super) fn ended(numbered: &Numbered, ledger: &Ledger) -> Checked {
     for (ticket, request) in numbered.requests().filter(|(_, request)| request.session.is_some()) {
         let Some(answer) = &request.answer else { continue };
         let told = <Ledger as StateMachine>::Response::decode(answer.clone());
-        let stands = ledger.applied.get(&ticket);
-        let is_there = told.is_ok_and(|told| stands == Some(&(told.0, told.1)));
+        let position = ledger.applied.get(&ticket);
+        let is_there = told.is_ok_and(|told| position == Some(&(told.0, told.1)));
         require(is_there, "no answered command in a session is lost", || {
-            format!("{request:?} stands at {stands:?}")
+            format!("{request:?} is at {position:?}")
         })?;
     }
     Ok(())

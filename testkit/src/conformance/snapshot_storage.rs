@@ -301,7 +301,7 @@ pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
         let read = shelf.read(&*reader, from, step)?;
         require(read == bytes[from as usize..], READ_AT, || {
             format!(
-                "{} bytes were read from {from} on in steps of {step}, and not what stands there",
+                "{} bytes were read from {from} on in steps of {step}, and not what was written there",
                 read.len()
             )
         })?;

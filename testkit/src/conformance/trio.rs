@@ -85,7 +85,7 @@ impl<T: Transport> Trio<T> {
             Ok(()) | Err(SendError::Unreachable) => Ok(()),
             Err(error) => Err(Broken::new(
                 self.promise,
-                format!("node {from} sent {bytes} bytes to node {to}, and was told: {error}"),
+                format!("node {from} sent {bytes} bytes to node {to}, and got the error: {error}"),
             )),
         }
     }
@@ -176,7 +176,7 @@ impl<T: Transport> Trio<T> {
                 Ok(()) | Err(SendError::Full | SendError::Unreachable) => {}
                 Err(error) => {
                     let what =
-                        format!("node {from} sent {} bytes to node {to}, and was told: {error}", frame.len());
+                        format!("node {from} sent {} bytes to node {to}, and got the error: {error}", frame.len());
                     return Err(Broken::new(self.promise, what));
                 }
             }

@@ -95,7 +95,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// A member that has just started asks the others for votes before its election timeout ends. Nobody hears it, so that it waits until
+    /// A member that has just started asks the others for votes before its election timeout ends. Its requests are lost, so it waits until
     /// then.
     pub(crate) fn pass_early_election(&mut self, id: u64) {
         let member = self.member(id);

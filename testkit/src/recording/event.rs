@@ -26,7 +26,7 @@ pub struct Event {
     pub first: Option<u64>,
     /// The entry concerned, or the last one.
     pub last: Option<u64>,
-    /// In words.
+    /// As readable text.
     pub text: String,
 }
 
@@ -169,7 +169,7 @@ impl Event {
         self
     }
 
-    /// With where its node stands from here on.
+    /// With its node's standing from here on.
     #[must_use]
     pub fn standing(mut self, standing: Standing) -> Self {
         self.role = Some(standing.role.as_str());

@@ -33,7 +33,7 @@ impl Object {
     }
 }
 
-/// A string in JSON. `<` is escaped, too: so nothing recorded can end the element of a page that it stands in.
+/// A string in JSON. `<` is escaped, too: so nothing recorded can end the element of a page that contains it.
 fn quoted(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

@@ -43,8 +43,8 @@ pub struct Recording {
     nodes: BTreeSet<u64>,
     events: VecDeque<Event>,
     events_max: usize,
-    /// Of the events left out the last that says where a node stood, by node.
-    stood: BTreeMap<u64, Event>,
+    /// Of the events left out the last that has a node's standing, by node.
+    standings: BTreeMap<u64, Event>,
 }
 
 impl Default for Recording {
@@ -64,7 +64,7 @@ impl Recording {
             nodes: BTreeSet::new(),
             events: VecDeque::new(),
             events_max: events_max.max(1),
-            stood: BTreeMap::new(),
+            standings: BTreeMap::new(),
         }
     }
 
@@ -86,7 +86,7 @@ impl Recording {
         {
             self.left_out += 1;
             if let (Kind::Role | Kind::Start | Kind::Stop, Some(node)) = (oldest.kind, oldest.node) {
-                self.stood.insert(node, oldest);
+                self.standings.insert(node, oldest);
             }
         }
         self.events.push_back(event);
@@ -113,9 +113,9 @@ impl Recording {
         let header = header.text("command", &self.command).number("began", self.began);
         let header = header.numbers("nodes", &self.nodes).number("left_out", Some(self.left_out));
         let mut lines = header.number("from", self.events.front().map(|event| event.at)).end();
-        let mut stood: Vec<&Event> = self.stood.values().collect();
-        stood.sort_by_key(|event| event.at);
-        for event in stood.into_iter().chain(&self.events) {
+        let mut standings: Vec<&Event> = self.standings.values().collect();
+        standings.sort_by_key(|event| event.at);
+        for event in standings.into_iter().chain(&self.events) {
             lines.push('\n');
             lines.push_str(&event.line());
         }

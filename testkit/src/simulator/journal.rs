@@ -40,7 +40,7 @@ impl Journal {
         self.record(|| event.saying(what));
     }
 
-    /// A line for those who read.
+    /// A line for a human reader.
     pub(super) fn line(&mut self, now: Time, what: impl FnOnce() -> String) {
         if self.lines_max == 0 {
             return;
@@ -66,7 +66,7 @@ impl Journal {
             self.line(now, || format!("node {node} is {role} at {generation}, its log ends at {last}"));
         }
         if (before.role, before.generation, before.leader) != (after.role, after.generation, after.leader) {
-            self.stands(now, node, after);
+            self.record_standing(now, node, after);
         }
         if before.commit != after.commit {
             let (from, to) = (before.commit.next(), after.commit);
@@ -76,7 +76,7 @@ impl Journal {
     }
 
     /// The role and the positions of a node.
-    pub(super) fn stands(&mut self, now: Time, node: NodeId, standing: Standing) {
+    pub(super) fn record_standing(&mut self, now: Time, node: NodeId, standing: Standing) {
         self.record(|| {
             let leader =
                 standing.leader.map_or("no leader known".to_owned(), |it| format!("leader: node {it}"));

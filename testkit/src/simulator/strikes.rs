@@ -282,7 +282,7 @@ impl<E: Engine> Simulation<E> {
         }
         self.journal.tell(self.now, Kind::Start, node, || format!("node {node} starts"));
         if let Some(running) = &self.members[at].running {
-            self.journal.stands(self.now, node, running.standing);
+            self.journal.record_standing(self.now, node, running.standing);
         }
         self.checkers.restarted(&self.members[at], at)?;
         self.start_workload(at);

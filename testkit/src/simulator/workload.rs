@@ -43,7 +43,7 @@ pub trait Workload: fmt::Debug {
     /// A property that did not hold. The simulator asks after each event.
     fn violation(&self) -> Option<Violation>;
 
-    /// What has yet to happen once faults have stopped. The run goes on for it, and fails with this if it takes a minute.
+    /// What has yet to happen once faults have stopped. The run continues for it, and fails with this if it takes a minute.
     fn outstanding(&self) -> Option<Violation>;
 
     /// What happened, by name and how often, for the [`Report`](super::Report).

@@ -113,7 +113,7 @@ impl<E: Engine> Workbench<E> {
             self.cluster.complete_all_writes();
         }
         let stuck = self.cluster.members.values().find_map(|member| member.fatal.as_ref());
-        assert!(stuck.is_none(), "a node cannot go on: {stuck:?}");
+        assert!(stuck.is_none(), "a node is stuck: {stuck:?}");
         true
     }
 

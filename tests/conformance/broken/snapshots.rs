@@ -20,7 +20,7 @@ pub(crate) enum ShelfFlaw {
     PullsFromReaders,
     /// Reads more than was asked for.
     ReadsTooMuch,
-    /// Goes on with what came of any snapshot of the same index, from whichever disk.
+    /// Resumes from what came of any snapshot of the same index, from whichever disk.
     MixesDisks,
 }
 

@@ -1,4 +1,4 @@
-//! Who leads.
+//! Elections of a leader.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub fn a_leader_whose_disk_hangs_is_succeeded<S: Subject>() {
     assert_eq!(cluster.round(leader), round, "and does not disturb its successor");
 }
 
-/// A leader that lives has not reached them yet. They must not take it for gone, though they are a majority.
+/// A live leader has not reached them yet. They must not take it for gone, though they are a majority.
 pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -39,7 +39,7 @@ pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), round));
 }
 
-/// After a start of the whole cluster, nobody waits for an election timeout.
+/// After a start of the whole cluster, no member waits for an election timeout.
 pub fn members_that_all_start_elect_a_leader_at_once<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     (1..=3).for_each(|id| cluster.restart(id));
