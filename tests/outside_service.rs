@@ -40,7 +40,7 @@ ada 700, grace 300, total 1000
 /// Each program in `mistakes` forgets something. Its caption says so in lines `says: ...`, and the compiler must say the
 /// same.
 #[test]
-fn what_is_forgotten_is_told_in_english() {
+fn what_is_forgotten_is_reported_in_english() {
     let mut programs = 0;
     for entry in fs::read_dir(fixture("mistakes").join("src/bin")).expect("a folder of mistakes") {
         let path = entry.expect("an entry of that folder").path();
@@ -73,7 +73,7 @@ fn what_is_not_forgotten_compiles() {
 
 /// One dev-dependency and one call: the suite of the testkit tells its author which promise it breaks.
 #[test]
-fn a_broken_storage_of_someone_else_is_told_by_the_name_of_the_promise() {
+fn a_broken_storage_of_someone_else_is_reported_by_the_name_of_the_promise() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "it passes:\n{said}");

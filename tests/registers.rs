@@ -177,7 +177,7 @@ async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_and_the_end_of_a_node_are_told() {
+async fn a_full_disk_and_the_end_of_a_node_are_reported() {
     let (network, does) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
     let mut keepers = Vec::new();
     for id in 1..=3_u64 {
@@ -208,7 +208,7 @@ async fn a_full_disk_and_the_end_of_a_node_are_told() {
 /// Two keepers of different clusters at each other's addresses: neither would find a majority, and both say why.
 #[cfg(feature = "tcp")]
 #[tokio::test]
-async fn who_refuses_a_keeper_is_told() {
+async fn the_refusal_of_a_keeper_is_reported() {
     use quorate::{Tcp, TcpListener};
 
     let listeners = [Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap()];

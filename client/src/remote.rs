@@ -230,7 +230,7 @@ mod tests {
 
     /// While one address is valid, its member may answer, so the request is not refused.
     #[tokio::test]
-    async fn what_is_no_address_is_told_at_once() {
+    async fn an_invalid_address_is_reported_at_once() {
         let ask = async |members: &[(u64, &str)]| {
             let (_, first) = Remote::members("counters", members.iter().copied()).next().unwrap();
             let request = Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() };

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_rounded_cursor_cannot_tell_apart_stand_on_one_page() {
+    fn keys_that_a_rounded_cursor_cannot_tell_apart_share_one_page() {
         let mut keys = Keyspace::default();
         for hash in [0, 1, (1 << ROUNDED_BITS) - 1, 1 << ROUNDED_BITS, (1 << ROUNDED_BITS) + 5] {
             let value = Value { bytes: Bytes::new(), end: None, version: hash };

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_agrees_is_told_from_one_of_sessions() {
+    fn an_entry_that_agrees_is_distinguished_from_one_of_sessions() {
         let entry = |body| Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body);
         let agreement = entry(version(1, 7).agreement());
         assert_eq!(ClusterVersion::agreed_in(&agreement), Some(version(1, 7)));

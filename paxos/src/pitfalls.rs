@@ -40,7 +40,7 @@
 //! | 34 | a stop-sign is lost, or something follows it | there are no stop-signs: a log never ends | |
 //! | 35 | a snapshot with the wrong members or index | `a_restart_takes_the_membership_from_the_snapshot`, `a_snapshot_between_a_change_and_its_effect_knows_both` | |
 //! | 36 | a whole log in one message | `a_long_report_comes_in_frames_of_bounded_size`, `a_member_that_was_away_catches_up_in_frames`, `a_message_speaks_of_no_more_slots_than_a_frame_holds_entries` | |
-//! | 37 | a failed write is tried again, or memory is ahead of the disk | `any_failed_write_or_sync_poisons_the_log_once_told_and_for_good`, `a_failed_write_stops_the_node_and_the_others_go_on` | `file/failed-sync-believed` |
+//! | 37 | a failed write is tried again, or memory is ahead of the disk | `any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good`, `a_failed_write_stops_the_node_and_the_others_go_on` | `file/failed-sync-believed` |
 //! | 38 | messages of another cluster are accepted | `another_cluster`, `another_engine`; within a cluster, messages from nodes that are not members are handled, because all members may have changed while this one was away, but their votes never count: `a_message_in_anothers_name_changes_nothing` | |
 //! | 39 | node ids used as positions in a list | `node_numbers_may_be_far_apart` | |
 //! | 40 | applying depends on clock or hash order | a state machine is given neither; states are compared at every index: `same_seed_same_run` | |

@@ -33,7 +33,7 @@ async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
     seen
 }
 
-pub(crate) async fn a_counter_is_incremented_exactly_as_often_as_it_was_told<E: Engine>() {
+pub(crate) async fn a_counter_is_incremented_exactly_once_for_each_command<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(stubborn()));

@@ -34,7 +34,7 @@ macro_rules! all_chapters {
                 a_backup_whose_connection_breaks_is_none,
             }
             exactly_once {
-                a_counter_is_incremented_exactly_as_often_as_it_was_told,
+                a_counter_is_incremented_exactly_once_for_each_command,
                 a_client_reads_its_own_writes_on_every_member,
                 an_expired_session_is_replaced_when_nothing_can_have_happened,
                 a_client_continues_while_all_members_are_replaced needs MembershipChange,

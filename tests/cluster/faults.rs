@@ -128,7 +128,7 @@ pub(crate) async fn a_failed_write_stops_the_node_and_the_others_go_on<E: Engine
     assert!(other.read(|ledger| ledger.0.contains(&2)).await.unwrap());
 }
 
-pub(crate) async fn a_node_runs_until_it_is_told_to_stop_or_fails<E: Engine>() {
+pub(crate) async fn a_node_runs_until_it_is_stopped_or_fails<E: Engine>() {
     let (nodes, logs) = fickle::<E>();
     let first = leader(&nodes).await;
     let at = nodes.iter().position(|node| node.id() == first.id()).unwrap();

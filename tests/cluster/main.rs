@@ -89,7 +89,7 @@ macro_rules! all_chapters {
                 a_failed_node_is_shut_down_once_its_folder_is_free,
                 a_panicking_read_fails_alone,
                 a_failed_write_stops_the_node_and_the_others_go_on,
-                a_node_runs_until_it_is_told_to_stop_or_fails,
+                a_node_runs_until_it_is_stopped_or_fails,
                 a_leader_whose_disk_hangs_gives_way needs Leader,
             }
             endings {
@@ -123,7 +123,7 @@ macro_rules! all_chapters {
             }
             survivors {
                 a_cluster_bootstrapped_from_a_survivor_holds_all_its_data,
-                a_survivor_grows_back_to_three_and_refuses_who_comes_back needs MembershipChange,
+                a_survivor_grows_back_to_three_and_refuses_former_members needs MembershipChange,
                 the_survivor_that_lacks_less_is_found,
             }
             backups {

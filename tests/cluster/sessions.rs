@@ -31,7 +31,7 @@ async fn ask(node: &Node<Ledger>, op: SessionOp, command: u64) -> Result<(Index,
 }
 
 /// Retries if the outcome is unknown: in a session that is harmless.
-async fn ask_until_told(node: &Node<Ledger>, op: SessionOp, command: u64) -> Bytes {
+async fn ask_until_answered(node: &Node<Ledger>, op: SessionOp, command: u64) -> Bytes {
     loop {
         match ask(node, op, command).await {
             Ok((_, answer)) => return answer,
@@ -82,7 +82,7 @@ pub(crate) async fn answers_outlive_snapshots_and_restarts<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(Options { compaction: eager, ..Options::default() }).await;
     let session = open(cluster.node(1), HOUR).await;
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
-    let answer = ask_until_told(cluster.node(1), op, 7).await;
+    let answer = ask_until_answered(cluster.node(1), op, 7).await;
     for filler in 0..30 {
         // What becomes of these does not matter.
         let _ = cluster.node(2).propose(number(100 + filler)).await;
@@ -92,7 +92,7 @@ pub(crate) async fn answers_outlive_snapshots_and_restarts<E: Engine>() {
     for _ in 0..2 {
         cluster.restart_all::<E>().await;
         for id in 1..=3 {
-            assert_eq!(ask_until_told(cluster.node(id), op, 7).await, answer);
+            assert_eq!(ask_until_answered(cluster.node(id), op, 7).await, answer);
         }
     }
     let count = cluster.node(1).read(|ledger| ledger.0.iter().filter(|number| **number == 7).count()).await;

@@ -101,7 +101,7 @@ async fn all_hold_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
     stop(nodes).await;
 }
 
-pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_who_comes_back<E: Engine>() {
+pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     write_and_stop::<E>(dir.path(), 0..30).await;
     found::<E>(dir.path(), &[1]).await;

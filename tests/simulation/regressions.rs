@@ -62,7 +62,7 @@ mod raft {
     }
 
     #[test]
-    fn who_asks_for_a_change_waits_no_longer_than_was_said() {
+    fn an_operator_waits_for_a_change_no_longer_than_its_deadline() {
         in_model::<Raft>(&before_retirements(2_154, 10_000));
     }
 
@@ -87,7 +87,7 @@ mod raft {
     }
 
     #[test]
-    fn who_sends_a_snapshot_for_a_leader_and_comes_to_lead_hears_of_its_end() {
+    fn a_follower_that_sends_a_snapshot_and_comes_to_lead_hears_of_its_end() {
         on_files::<Raft>(&before_retirements(2_000_061, 10_000));
     }
 }

@@ -65,7 +65,7 @@ fn row_complaints(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bo
 }
 
 #[test]
-fn every_pattern_stands_on_the_page_once() {
+fn every_pattern_is_on_the_page_once() {
     let page = page("docs/dev/patterns.md");
     let mut numbers: Vec<u64> = rows(&page).iter().map(|row| row.number).collect();
     numbers.sort_unstable();

@@ -77,7 +77,7 @@ fn unbroken(text: &str) -> String {
 }
 
 #[test]
-fn whatever_an_operator_is_told_of_a_log_is_on_the_page() {
+fn every_message_about_a_log_is_on_the_page() {
     let page = page("docs/storage-errors.md");
     assert_none(files("rs").iter().flat_map(|source| unknown(source, &page)));
 }

@@ -63,7 +63,7 @@ async fn greet(
     greet_at("127.0.0.1", access, &credentials.into()).await
 }
 
-fn is_told((told, admitted): (Result<(), String>, Option<Permission>), words: &str) {
+fn reports((told, admitted): (Result<(), String>, Option<Permission>), words: &str) {
     let told = told.unwrap_err();
     assert!(told.contains(words), "{told:?} lacks {words:?}");
     assert_eq!(admitted, None, "{told}");
@@ -80,24 +80,24 @@ async fn the_certificate_of_a_member_names_the_host_that_is_dialled() {
         assert_eq!(greet_at(host, &access, &credentials).await, WRITES, "{host}");
     }
     for host in ["127.0.0.2", "node-2.example"] {
-        is_told(greet_at(host, &access, &credentials).await, "is only valid for");
+        reports(greet_at(host, &access, &credentials).await, "is only valid for");
     }
     let named = client_tls(&ours).server_name("node-1.example").unwrap().into();
     assert_eq!(greet_at("node-2.example", &access, &named).await, WRITES);
     let wrongly_named = client_tls(&ours).server_name("node-2.example").unwrap();
-    is_told(greet(&access, wrongly_named).await, "dial one of these names");
-    is_told(greet(&access, client_tls(&authority())).await, "another authority has signed its certificate");
+    reports(greet(&access, wrongly_named).await, "dial one of these names");
+    reports(greet(&access, client_tls(&authority())).await, "another authority has signed its certificate");
     assert!(client_tls(&ours).server_name("a b").unwrap_err().to_string().contains("is no host name"));
 }
 
 #[tokio::test]
-async fn who_lacks_tls_is_told_so() {
+async fn a_peer_without_tls_gets_an_error_that_says_so() {
     let ours = authority();
     let demanding = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1"]));
     for without in [ClientCredentials::default(), ClientCredentials::default().of_operator()] {
-        is_told(greet(&demanding, without).await, "it demands TLS; give the client the certificate");
+        reports(greet(&demanding, without).await, "it demands TLS; give the client the certificate");
     }
-    is_told(greet(&ClientAccess::default(), client_tls(&ours)).await, "connect without TLS");
+    reports(greet(&ClientAccess::default(), client_tls(&ours)).await, "connect without TLS");
 }
 
 #[tokio::test]
@@ -116,8 +116,8 @@ async fn certificates_and_secrets_give_permissions() {
     let may = |permission| (Ok(()), Some(permission));
     assert_eq!(greet(&access, presenting(&operators)).await, may(Permission::Administer));
     assert_eq!(greet(&access, presenting(&ours)).await, may(Permission::Read));
-    is_told(greet(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
-    is_told(greet(&access, presenting(&authority())).await, "it does not accept the client's certificate");
+    reports(greet(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
+    reports(greet(&access, presenting(&authority())).await, "it does not accept the client's certificate");
     // Beside a certificate, a secret counts as without.
     let access = access.secret(Permission::Write, secret(1));
     let both = |authority: &Issuer| ClientCredentials::from(presenting(authority)).secret(secret(1));
@@ -125,7 +125,7 @@ async fn certificates_and_secrets_give_permissions() {
     assert_eq!(greet(&access, both(&operators)).await, may(Permission::Administer));
     let with_secret = |byte| ClientCredentials::from(client_tls(&ours)).secret(secret(byte));
     assert_eq!(greet(&access, with_secret(1)).await, may(Permission::Write));
-    is_told(greet(&access, with_secret(2)).await, "secret is none that this member knows");
+    reports(greet(&access, with_secret(2)).await, "secret is none that this member knows");
 }
 
 #[tokio::test]
@@ -147,7 +147,7 @@ async fn replaced_certificates_serve_new_connections() {
     assert_eq!(greet(&access, client.clone()).await, WRITES);
     save(&new);
     listener.reload().unwrap();
-    is_told(greet(&access, client.clone()).await, "another authority has signed its certificate");
+    reports(greet(&access, client.clone()).await, "another authority has signed its certificate");
     client.reload().unwrap();
     assert_eq!(greet(&access, client.clone()).await, WRITES);
     std::fs::remove_dir_all(&folder).unwrap();
@@ -156,7 +156,7 @@ async fn replaced_certificates_serve_new_connections() {
     assert_eq!(greet(&access, client.clone()).await, WRITES, "nothing changes then");
     let [certificate, key] = issue(&old, &["127.0.0.1"]);
     listener.replace(&certificate, &key).unwrap();
-    is_told(greet(&access, client).await, "another authority has signed its certificate");
+    reports(greet(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
@@ -175,13 +175,13 @@ async fn a_clone_that_was_kept_replaces_what_was_completed_later() {
     save(&ours);
     let kept_client = client_tls(&ours);
     let client = kept_client.clone().certificate(&certificate, &key).unwrap();
-    is_told(greet(&access, client.clone()).await, "it does not accept the client's certificate");
+    reports(greet(&access, client.clone()).await, "it does not accept the client's certificate");
     save(&operators);
     kept_client.reload().unwrap();
     assert_eq!(greet(&access, client.clone()).await, (Ok(()), Some(Permission::Administer)));
     let [certificate, key] = issue(&authority(), &["127.0.0.1"]);
     kept.replace(&certificate, &key).unwrap();
-    is_told(greet(&access, client).await, "another authority has signed its certificate");
+    reports(greet(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn what_is_added_to_one_clone_is_not_in_the_others() {
     let [certificate, key] = issue(&operators, &["somebody"]);
     let operator = client.clone().certificate_pem(&certificate, &key).unwrap();
     assert_eq!(greet(&closed, operator.clone()).await, (Ok(()), Some(Permission::Administer)));
-    is_told(greet(&closed, client.clone()).await, "it asks for a secret or a certificate");
+    reports(greet(&closed, client.clone()).await, "it asks for a secret or a certificate");
     assert_eq!([greet(&open, operator).await, greet(&open, client).await], [WRITES, WRITES]);
 }
 

@@ -40,7 +40,7 @@ proptest! {
     }
 
     #[test]
-    fn every_truncation_is_told_and_takes_nothing(entry in entries()) {
+    fn every_truncation_is_detected_and_takes_nothing(entry in entries()) {
         let whole = encoded(&entry).freeze();
         for have in 0..whole.len() {
             let need = if have < HEADER_BYTES { HEADER_BYTES } else { whole.len() };
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn every_flipped_bit_under_the_checksum_is_told(entry in entries()) {
+    fn every_flipped_bit_under_the_checksum_is_detected(entry in entries()) {
         let whole = encoded(&entry);
         for bit in CHECKED_FROM * 8..whole.len() * 8 {
             let mut bytes = flipped(&whole, bit);
@@ -61,7 +61,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_of_length_or_checksum_is_told_even_when_more_records_follow(entry in entries()) {
+    fn a_flipped_bit_of_length_or_checksum_is_detected_though_more_records_follow(entry in entries()) {
         let whole = encoded(&entry);
         for bit in 0..8 * 8 {
             let mut bytes = flipped(&whole.repeat(3), bit);

@@ -58,7 +58,7 @@ fn no_damage_to_a_run_makes_other_entries_of_what_was_proposed() {
 }
 
 #[test]
-fn where_they_stand_entries_are_checked_whether_or_not_they_can_be_read() {
+fn entries_are_checked_in_place_whether_or_not_they_can_be_read() {
     let of = |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
     for entries in [of(1), of(63), of(64), of(200)] {
         let (mut bytes, further) = encoded(&entries, usize::MAX);

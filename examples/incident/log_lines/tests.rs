@@ -112,7 +112,7 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
-fn every_line_is_drawn_or_counted_whatever_damage_stands_beside_it() {
+fn every_line_is_drawn_or_counted_whatever_damage_is_beside_it() {
     let (mut drawn_though_damaged, mut all_passed_over) = (0, 0);
     for seed in 0..500 {
         let (mut random, mut logs, mut whole) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());

@@ -184,7 +184,7 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
 }
 
 #[tokio::test]
-async fn a_machine_that_was_replaced_returns_and_stands_by() {
+async fn a_machine_that_was_replaced_returns_as_a_standby() {
     let site = Site::new(Some(Duration::from_secs(10)));
     let [first, _second, third] = site.three().await;
     let (stand_by, dead) = (site.start("d", 3).await, third.id());

@@ -297,7 +297,7 @@ fn a_state_machine_that_gives_fewer_answers_than_commands_fails() {
 }
 
 #[test]
-fn a_session_that_has_ended_stands_in_no_snapshot_though_nobody_used_any_since() {
+fn an_ended_session_is_in_no_snapshot_though_no_client_used_any_since() {
     let mut applier = applier();
     let stored = |applier: &Applier<Sum>| {
         let mut bytes = Vec::new();

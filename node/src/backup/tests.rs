@@ -144,7 +144,7 @@ fn any_description_is_read_or_refused() {
 }
 
 #[test]
-fn other_files_and_later_formats_are_told_apart() {
+fn other_files_and_later_formats_are_distinguished() {
     let error = read(b"PK\x03\x04").expect_err("a zip file").to_string();
     assert!(error.contains("this is no backup"), "{error}");
     let (mut file, _) = write(&info(0), &[]);
@@ -156,7 +156,7 @@ fn other_files_and_later_formats_are_told_apart() {
 }
 
 #[test]
-fn an_operator_is_told_what_it_holds() {
+fn a_backup_describes_its_content_to_an_operator() {
     let info = BackupInfo { checksum: 0xabc, ..info(17) };
     let expected = "backup of cluster orders (engine raft), taken at 2026-12-24T11:33:20Z\n\
                     holds every entry up to 70, the last proposed at 2000-02-29T00:00:00Z\n\

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_that_is_repeated_stands_once_and_is_logged_once_in_a_while() {
+    fn a_note_that_is_repeated_is_kept_once_and_logged_once_in_a_while() {
         let mut notes = Notes::default();
         assert_eq!(notes.keep("the log was cut at byte 7"), Some(0));
         for again in 0..100 {

@@ -142,7 +142,7 @@ fn a_refusal_of_a_later_term_ends_no_lease() {
 
 /// Node 1 of two removes itself, and misses that this is committed. Node 2 alone is a quorum from then on.
 #[test]
-fn a_lone_voter_that_starts_waits_for_the_lease_of_who_was_removed() {
+fn a_lone_voter_that_starts_waits_for_the_lease_of_a_removed_leader() {
     let mut cluster = leased(2, 1);
     cluster.run(timing().heartbeat * 2);
     cluster.change(1, &[2], &[]);

@@ -105,7 +105,7 @@ fn a_reader_that_has_enough_ends_it_quietly() {
 
 /// That of the corpus was cut off in the middle of its last batch.
 #[test]
-fn a_log_that_ends_with_half_a_batch_is_clean_and_the_half_is_told_of() {
+fn a_log_that_ends_with_half_a_batch_is_clean_and_the_half_is_reported() {
     let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/torn");
     let said = verify(&torn);
     assert!(said.starts_with("clean: store ") && said.contains(" 3 entries up to 3,"), "{said}");

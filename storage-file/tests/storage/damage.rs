@@ -169,7 +169,7 @@ fn a_reader_refuses_what_was_damaged_under_it() {
 
 /// The one uncertain case: no mark on disk confirms yet that the last group was synced.
 #[test]
-fn damage_to_the_last_group_is_told_from_a_tear_once_the_idle_log_has_marked_its_end() {
+fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its_end() {
     for marked in [false, true] {
         let (disk, mut log) = new_log(14, if marked { THREADED } else { INLINE });
         write_entries(&mut log, 1..=1, 40);

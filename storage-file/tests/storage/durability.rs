@@ -21,7 +21,7 @@ fn a_log_reopened_after_every_prefix_of_its_batches_holds_that_prefix() {
 }
 
 #[test]
-fn the_threads_of_real_life_write_the_same_log() {
+fn real_threads_write_the_same_log() {
     let mut batches = batches(2, 300);
     let (disk, mut log) = new_log(2, THREADED);
     for (seq, batch) in (1..).zip(&batches) {
@@ -117,7 +117,7 @@ fn skipping_a_sync_is_noticed() {
 }
 
 #[test]
-fn any_failed_write_or_sync_poisons_the_log_once_told_and_for_good() {
+fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
     let batches = batches(6, 40);
     let mut poisoned = 0;
     for (error, crashes) in

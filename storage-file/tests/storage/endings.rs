@@ -65,7 +65,7 @@ fn who_writes_and_waits_is_not_left_waiting_by_a_panic() {
 }
 
 #[test]
-fn a_panic_while_entries_are_read_is_told_and_the_next_reader_is_served() {
+fn a_panic_while_entries_are_read_is_reported_and_the_next_reader_is_served() {
     let disk = SimulatedDisk::new(43);
     let (log, breaks) = breaking(&disk, THREADED, Operation::Read, "");
     breaks.store(true, Ordering::SeqCst);
@@ -75,7 +75,7 @@ fn a_panic_while_entries_are_read_is_told_and_the_next_reader_is_served() {
 }
 
 #[test]
-fn a_panic_while_a_snapshot_is_written_is_told_and_the_next_one_is_written() {
+fn a_panic_while_a_snapshot_is_written_is_reported_and_the_next_one_is_written() {
     let disk = SimulatedDisk::new(44);
     let (log, breaks) = breaking(&disk, THREADED, Operation::Write, "0.new");
     breaks.store(true, Ordering::SeqCst);

@@ -131,7 +131,7 @@ fn free_space_is_reported_though_nothing_is_written() {
 }
 
 #[test]
-fn the_threads_of_real_life_resume_by_themselves() {
+fn real_threads_resume_by_themselves() {
     let (disk, plan, mut log) = new_faulty_log(3, THREADED);
     plan.set_room(Some(30_000));
     for index in 1..=200 {

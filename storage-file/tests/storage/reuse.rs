@@ -188,7 +188,7 @@ fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
 
 /// A disk may report a write that it has not done. The bytes there are then of an earlier use, or the mark of a spare.
 #[test]
-fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_stands_there() {
+fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
         let subject = Reused::new(is_closed);
         let (mut refused, mut whole, mut reverted) = (0, 0, 0);

@@ -106,7 +106,7 @@ fn is_set_aside_whole(power_off_at: u64, (disk, store): (SimulatedDisk, StoreId)
 }
 
 #[test]
-fn the_unsafe_cut_keeps_what_stands_before_the_damage_and_says_so() {
+fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
     for place in [50, 4100, 5200, 6200] {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
@@ -149,7 +149,7 @@ pub(crate) fn attach(path: &Path, confirmed: RecoveryMode) -> Result<Recovered, 
 }
 
 #[test]
-fn a_copied_folder_is_told_from_the_original() {
+fn a_copied_folder_is_distinguished_from_the_original() {
     let dir = tempfile::tempdir().unwrap();
     let (original, copied) = (dir.path().join("a"), dir.path().join("b"));
     attach(&original, RecoveryMode::Strict).unwrap();
@@ -169,7 +169,7 @@ fn a_copied_folder_is_told_from_the_original() {
 /// However it is brought back: under the old names in new files, which may have the old ones' numbers, or written over the newer ones,
 /// which keep theirs. A node must not forget what it acknowledged since.
 #[test]
-fn a_restored_backup_is_told_from_the_log() {
+fn a_restored_backup_is_distinguished_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (log, backup) = (dir.path().join("log"), dir.path().join("backup"));
     for is_written_over in [false, true] {

@@ -26,7 +26,7 @@ fn the_newest_events_are_kept_and_where_nodes_stood_before() {
 }
 
 #[test]
-fn nothing_recorded_ends_the_element_it_stands_in() {
+fn nothing_recorded_ends_the_element_that_contains_it() {
     let mut recording = Recording::default();
     recording.push(Event::new(0, Kind::Note).saying("</script><!--<script>"));
     let page = recording.page();

@@ -101,7 +101,7 @@ impl Transport for Meddled {
 }
 
 #[tokio::test]
-async fn each_is_told_by_its_promise() {
+async fn each_is_reported_by_its_promise() {
     let flaws = [
         (Flaw::Alters, "Transport promise 1 (Nothing invented)"),
         (Flaw::JoinsParts, "Transport promise 1 (Nothing invented)"),

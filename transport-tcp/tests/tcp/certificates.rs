@@ -71,7 +71,7 @@ fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls)
 }
 
 /// One of the refusals that a member reports has these words, and its status shows that kind.
-async fn is_told(member: &mut Member, words: &str, kind: Option<PeerRefusalKind>) {
+async fn reports(member: &mut Member, words: &str, kind: Option<PeerRefusalKind>) {
     let mut told = Vec::new();
     while !told.iter().any(|reason: &String| reason.contains(words)) {
         assert!(told.len() < 4, "nobody said {words:?}: {told:?}");
@@ -120,8 +120,8 @@ async fn a_secret_within_tls_is_proven_as_well() {
 async fn a_certificate_of_an_unknown_authority() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let [mut a, mut b] = pair([Some(ours.tls(&name(1))), Some(theirs.tls(&name(2)))]).await;
-    is_told(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
-    is_told(&mut b, "does not accept the certificate of", None).await;
+    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    reports(&mut b, "does not accept the certificate of", None).await;
     nothing_arrives([a, b]).await;
 }
 
@@ -133,9 +133,9 @@ async fn a_certificate_that_is_anothers() {
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
     let mut a = member(a, 1, &[peers[0], (2, b.local_addr())], &authority.tls(&name(1)));
     let mut b = member(b, 3, &peers, &authority.tls(&name(3)));
-    is_told(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     // Node 3 with its own certificate is refused as unknown, which is right.
-    is_told(&mut b, "node 3 is not among the peers of node 1", None).await;
+    reports(&mut b, "node 3 is not among the peers of node 1", None).await;
 }
 
 /// A process with a certificate for this name dials node 1 as node 2, and asks for that application. Returns the
@@ -174,7 +174,7 @@ async fn a_caller_whose_certificate_is_anothers() {
     let [mut a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
     let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&answer));
-    is_told(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
 }
 
 /// The certificate is right, and what it is used for is not.
@@ -186,7 +186,7 @@ async fn a_caller_who_does_not_say_what_it_wants_to_speak() {
     let mut a = member(a, 1, &[(2, nowhere)], &authority.tls(&name(1)));
     let answer = answer_to_caller(&authority, &name(2), None, &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 11), "{}", String::from_utf8_lossy(&answer));
-    is_told(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
 }
 
 /// The same for the side that answers, such as a proxy in front of the member.
@@ -212,7 +212,7 @@ async fn an_answerer_who_does_not_say_what_it_speaks() {
         }
     });
     let mut a = member(listen().await, 1, &[(2, at)], &authority.tls(&name(1)));
-    is_told(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
     answering.abort();
 }
 
@@ -220,9 +220,9 @@ async fn an_answerer_who_does_not_say_what_it_speaks() {
 async fn a_member_without_tls() {
     let authority = Authority::new();
     let [mut a, mut b] = pair([Some(authority.tls(&name(1))), None]).await;
-    is_told(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
+    reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
     let words = "node 1 demands TLS, and node 2 called without; use TLS on all nodes or on none";
-    is_told(&mut b, words, Some(PeerRefusalKind::Encryption)).await;
+    reports(&mut b, words, Some(PeerRefusalKind::Encryption)).await;
     nothing_arrives([a, b]).await;
 }
 
@@ -266,7 +266,7 @@ async fn certificates_are_replaced_while_it_runs() {
     a.until(&Arrival::Unreachable(NodeId(2))).await;
     let again = crate::reconnects::listen_again(b_at).await;
     let mut late = member(again, 2, &peers, &old.tls(&name(2)));
-    is_told(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
+    reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
     drop(late);
     let again = crate::reconnects::listen_again(b_at).await;
     let mut b = member(again, 2, &peers, &certificates[1]);

@@ -48,7 +48,7 @@ fn a_key_that_ended_is_gone_everywhere_at_once() {
 }
 
 #[test]
-fn beyond_a_limit_stands_an_error() {
+fn exceeding_a_limit_is_an_error() {
     let limits = ["--key-bytes-max", "10", "--value-bytes-max", "20", "--request-bytes-max", "1000"];
     let cluster = Cluster::start_with(
         &[&limits[..], &["--connections-max", "5", "--pipeline-depth-max", "3"]].concat(),

@@ -42,7 +42,7 @@ fn path_in(folder: &Path, name: &str) -> String {
 }
 
 #[test]
-fn a_secret_keeps_out_who_has_another_or_none() {
+fn a_secret_keeps_out_peers_with_another_or_none() {
     let folder = TempDir::new().expect("a folder for the test");
     let path = |name: &str| path_in(folder.path(), name);
     fs::write(path("secret"), "0123456789abcdef0123456789abcdef\n").expect("a file can be written");
@@ -90,7 +90,7 @@ fn is_no_command_line(command: &mut Command, missing: &[&str]) {
 }
 
 #[test]
-fn options_of_certificates_stand_together_and_name_files() {
+fn options_of_certificates_come_together_and_name_files() {
     let cluster = Cluster::start();
     for (given, missing) in [
         (&["--tls-cert", "a"][..], &["--tls-key <FILE>", "--tls-ca <FILE>"][..]),

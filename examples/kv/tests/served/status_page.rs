@@ -31,7 +31,7 @@ pub(crate) fn get_at(port: u16, path: &str, header: &str) -> Option<String> {
 }
 
 #[test]
-fn each_member_shows_how_it_stands_and_who_is_missing() {
+fn each_member_shows_its_status_and_the_missing_members() {
     let mut cluster = Cluster::start_with(&["--http", "{sessions}"]);
     for id in MEMBERS {
         for (path, part) in [

@@ -31,7 +31,7 @@ fn code(answer: &str) -> &str {
 }
 
 #[test]
-fn health_and_readiness_are_told_apart() {
+fn health_and_readiness_are_distinct() {
     let runtime = Runtime::new().unwrap();
     let config = || StatusPageConfig::default().ready_max(Duration::from_millis(50));
     let mute = Scripted { cluster: "orders", status: leader().into(), answers: false };
@@ -49,7 +49,7 @@ fn health_and_readiness_are_told_apart() {
 }
 
 #[test]
-fn only_reading_is_served_and_only_to_who_calls_the_server_by_its_name() {
+fn only_reading_is_served_and_only_to_clients_that_use_the_servers_name() {
     let runtime = Runtime::new().unwrap();
     let config = StatusPageConfig::default().hosts(vec!["orders-1.example.com".to_owned()]);
     let page = open(&runtime, any_port(), config, scripted(leader()));

@@ -196,7 +196,7 @@ fn who_knows_nothing_of_clocks_says_so() {
 }
 
 #[test]
-fn an_entry_that_goes_alone_is_sent_as_it_stands_in_memory() {
+fn an_entry_that_goes_alone_is_sent_as_it_is_in_memory() {
     let body = Bytes::from_static(b"a command");
     let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime(9), body.clone());
     entry.index = Index(5);

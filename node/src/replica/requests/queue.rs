@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_stands_alone_is_not_copied() {
+    fn a_lone_batch_is_not_copied() {
         let alone = batch(2, 6);
         let QueuedCommand::Batch(_, body) = &alone else { panic!("it is one") };
         let (bytes, at) = (body.clone(), body.as_ptr());

@@ -46,7 +46,7 @@ fn as_strs(options: &[String]) -> Vec<&str> {
 }
 
 #[test]
-fn certificates_keep_out_who_has_a_wrong_one_or_none() {
+fn certificates_keep_out_peers_with_a_wrong_one_or_none() {
     let folder = TempDir::new().expect("a folder for the test");
     let (good, bad) = (folder.path().join("good"), folder.path().join("bad"));
     issue(&good);
