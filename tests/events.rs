@@ -250,13 +250,13 @@ async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
             builder.storage(MemoryLog::new()).transport(network.transport(id))
         };
         // No entry contains its initial state, so a node that joins gets a snapshot.
-        let (founder, joined) = (node(1, 1).start().unwrap(), node(2, 0).join().start().unwrap());
-        founder.add_learner(2, "").await.unwrap();
-        founder.propose(()).await.unwrap();
+        let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).join().start().unwrap());
+        initial_member.add_learner(2, "").await.unwrap();
+        initial_member.propose(()).await.unwrap();
         // The snapshot may cover that one, so another follows once it is there.
         assert_eq!(joined.read(|machine| machine.applied).await, Ok(2));
-        founder.propose(()).await.unwrap();
-        for node in [&founder, &joined] {
+        initial_member.propose(()).await.unwrap();
+        for node in [&initial_member, &joined] {
             assert_eq!(node.read(|machine| machine.applied).await, Ok(3));
             node.take_snapshot().await.unwrap();
         }

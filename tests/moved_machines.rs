@@ -41,9 +41,9 @@ async fn start(dir: &Path, id: u64, peers: &Addresses) -> Node<Numbers> {
     run::<Raft>(dir, id, &[1], Tcp::bind(id, peers).await.unwrap())
 }
 
-fn run<E: Engine>(dir: &Path, id: u64, founders: &[u64], transport: Tcp) -> Node<Numbers> {
-    let node = Node::builder("numbers", id, founders.iter().copied(), Numbers::default());
-    let node = if founders.contains(&id) { node } else { node.join() };
+fn run<E: Engine>(dir: &Path, id: u64, initial_members: &[u64], transport: Tcp) -> Node<Numbers> {
+    let node = Node::builder("numbers", id, initial_members.iter().copied(), Numbers::default());
+    let node = if initial_members.contains(&id) { node } else { node.join() };
     let log = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
     node.storage(FileLog::open_with(dir.join(id.to_string()), log).unwrap())
         .transport(transport)
@@ -66,22 +66,22 @@ async fn done<T>(ask: impl AsyncFn() -> Result<T, Error>) -> T {
 
 /// Three members whose addresses are in the log: the initial member was replaced.
 async fn replaced(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
-    let founder = start(dir, 1, at).await;
-    done(async || founder.propose(1).await).await;
+    let initial_member = start(dir, 1, at).await;
+    done(async || initial_member.propose(1).await).await;
     let mut members = Vec::new();
     for id in [2, 3, 4] {
         members.push(start(dir, id, at).await);
-        done(async || founder.add_learner(id, format!("tcp://{}/", at[&id])).await).await;
-        let membership = founder.members().await.unwrap();
+        done(async || initial_member.add_learner(id, format!("tcp://{}/", at[&id])).await).await;
+        let membership = initial_member.members().await.unwrap();
         assert_eq!(membership.address(NodeId(id)), Some(at[&id].as_str()), "as members take it");
-        done(async || founder.promote(id).await).await;
+        done(async || initial_member.promote(id).await).await;
     }
     let is_removed = async || match members[0].remove(1).await {
         Err(Error::Refused { reason }) if reason.contains("no member") => Ok(()),
         other => other,
     };
     done(is_removed).await;
-    founder.shutdown().await;
+    initial_member.shutdown().await;
     members
 }
 

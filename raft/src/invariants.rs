@@ -15,7 +15,7 @@ pub(crate) fn check(raft: &Raft) -> u64 {
     check_log(&raft.log, &mut laws);
     laws.hold(raft.log.last_term() <= raft.term, "no entry is of a term that has not begun");
     laws.hold(raft.settled.round <= raft.term.0, "only past terms are settled");
-    let in_force = membership::in_force(&raft.log, &raft.founders);
+    let in_force = membership::in_force(&raft.log, &raft.initial_members);
     laws.hold(in_force.as_ref() == Ok(&raft.membership), "the newest membership of the log is in force");
     check_memberships(&raft.log, &mut laws);
     match &raft.state {
@@ -249,7 +249,7 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], la
         };
         // A membership that is not committed may have come into force since.
         let held = leader.membership().quorum_holds(holds)
-            || (leader.log.membership_as_of(leader.commit, &leader.founders))
+            || (leader.log.membership_as_of(leader.commit, &leader.initial_members))
                 .is_ok_and(|membership| membership.quorum_holds(holds));
         laws.hold(held, "a quorum holds durably what is committed");
     }

@@ -13,8 +13,8 @@ use crate::raft::{Raft, State};
 
 /// The newest membership in the log, committed or not; else the snapshot's; else the initial one. An uncommitted one is rolled back by
 /// truncating its entry.
-pub(crate) fn in_force(log: &TrackedLog, founders: &Membership) -> Result<Membership, String> {
-    log.membership_as_of(log.last(), founders)
+pub(crate) fn in_force(log: &TrackedLog, initial_members: &Membership) -> Result<Membership, String> {
+    log.membership_as_of(log.last(), initial_members)
 }
 
 /// The entry that holds that membership, or the last one of the snapshot.
@@ -40,7 +40,7 @@ impl Raft {
             || self.is_membership_open()
                 && self
                     .log
-                    .membership_as_of(self.membership_at.0.prev(), &self.founders)
+                    .membership_as_of(self.membership_at.0.prev(), &self.initial_members)
                     .is_ok_and(|before| before.is_voter(self.node))
     }
 
@@ -58,7 +58,7 @@ impl Raft {
         if at == self.membership_at {
             return;
         }
-        match in_force(&self.log, &self.founders) {
+        match in_force(&self.log, &self.initial_members) {
             Ok(membership) => self.membership = membership,
             Err(problem) => effects.fatal = Some(problem),
         }

@@ -20,7 +20,7 @@ use crate::{Body, Message, Term, invariants, recovery};
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) node: NodeId,
-    pub(crate) founders: Membership,
+    pub(crate) initial_members: Membership,
     pub(crate) limits: FlowLimits,
     pub(crate) options: Options,
 
@@ -323,8 +323,8 @@ impl Raft {
 /// A fingerprint of the protocol's state: without times, random numbers and working space.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, founders, limits: _, options: _, term, vote, leader, log, .. } = self;
-        (node, founders, term, vote, leader, log).hash(state);
+        let Self { node, initial_members, limits: _, options: _, term, vote, leader, log, .. } = self;
+        (node, initial_members, term, vote, leader, log).hash(state);
         (self.commit, self.applied, self.settled).hash(state);
         (&self.state, &self.change, &self.handover).hash(state);
     }

@@ -15,7 +15,7 @@ use crate::{Term, membership};
 /// The commit index starts from what is certain: the snapshot, and the watermark, which is only ever written for
 /// entries that are in the log by then. The next leader reports the rest.
 pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raft, StartError> {
-    let Setup { node, founders, now, seed, timing, flow, options } = setup;
+    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     options.check()?;
     flow.check()?;
@@ -23,7 +23,7 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
     let snapshot = outline.snapshot_index();
     let commit = outline.watermark.min(outline.last()).max(snapshot).max(outline.compacted);
     let log = TrackedLog::recover(outline.clone(), commit);
-    let membership = membership::in_force(&log, &founders).map_err(|problem| refuse(node, problem))?;
+    let membership = membership::in_force(&log, &initial_members).map_err(|problem| refuse(node, problem))?;
     let settled = log.generation_at(commit).unwrap_or_default();
     let mut raft = Raft {
         node,
@@ -41,8 +41,8 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
         change: MembershipChange::default(),
         handover: Handover::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
-        scratch: Vec::with_capacity(founders.members().count()),
-        founders,
+        scratch: Vec::with_capacity(initial_members.members().count()),
+        initial_members,
         log,
     };
     let mut has_leases = raft.options.lease_drift_ppm_max.is_some();

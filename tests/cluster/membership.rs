@@ -31,8 +31,8 @@ impl Members {
         self.start::<E>(id, &[id], true);
     }
 
-    fn start<E: Engine>(&mut self, id: u64, founders: &[u64], joins: bool) {
-        let builder = Node::builder("ledger", id, founders.to_vec(), Ledger::default())
+    fn start<E: Engine>(&mut self, id: u64, initial_members: &[u64], joins: bool) {
+        let builder = Node::builder("ledger", id, initial_members.to_vec(), Ledger::default())
             .storage(MemoryLog::new())
             .transport(self.network.transport(id))
             .engine::<E>();
@@ -224,7 +224,7 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
     let (wiped, stays) = (leader % 3 + 1, members.node(leader));
     stays.propose(number(1)).await.unwrap();
     let known =
-        stays.members().await.unwrap().store(NodeId(wiped)).expect("founders are known by their stores");
+        stays.members().await.unwrap().store(NodeId(wiped)).expect("initial members are known by their stores");
     members.stop(wiped).await;
     members.start::<E>(wiped, &[1, 2, 3], false);
     let mut status = members.node(wiped).watch();

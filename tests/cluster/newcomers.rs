@@ -20,13 +20,13 @@ async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
         builder.start().unwrap()
     };
     let newcomer = (4, listeners.pop().unwrap());
-    let founders = (1..).zip(listeners).map(|founder| start(founder, peers[..3].to_vec()));
-    let founders: Vec<Node<Ledger>> = founders.collect();
-    let leader = founders[0].wait_for_leader().await.unwrap().0;
+    let initial_members = (1..).zip(listeners).map(|initial_member| start(initial_member, peers[..3].to_vec()));
+    let initial_members: Vec<Node<Ledger>> = initial_members.collect();
+    let leader = initial_members[0].wait_for_leader().await.unwrap().0;
     let follower = peers[leader as usize % 3].clone();
     let newcomer = start(newcomer, vec![follower]);
-    founders[0].add_learner(4, peers[3].1.clone()).await.unwrap();
-    founders[0].promote(4).await.unwrap();
+    initial_members[0].add_learner(4, peers[3].1.clone()).await.unwrap();
+    initial_members[0].promote(4).await.unwrap();
     let is_met = |status: &Status| {
         let open = status.connections.iter().filter(|peer| peer.reach == Reach::Open && peer.calls);
         open.count() == 3

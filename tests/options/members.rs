@@ -15,12 +15,12 @@ use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
 use tests::imagined::{Imagined, NEVER};
 use tests::{sum::Sum, watched::Watched};
 
-const FOUNDERS: u64 = 3;
+const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
 /// What a cluster may do in a second of rest, besides its heartbeats.
 const CALM_PER_SECOND: u64 = 20;
 /// Frames for each heartbeat: to every other member and back, and as many from members of an engine without a leader.
-const FRAMES_PER_HEARTBEAT: u64 = 2 * FOUNDERS * (FOUNDERS - 1);
+const FRAMES_PER_HEARTBEAT: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
 /// How often a change of members is asked for until it is done.
 const CHANGES_MAX: usize = 20;
 /// Small, because a log fills the segment that comes next with zeros.
@@ -53,7 +53,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
             frames: Arc::default(),
             written: 0,
         };
-        (1..=FOUNDERS).try_for_each(|id| cluster.start(id))?;
+        (1..=INITIAL_MEMBERS).try_for_each(|id| cluster.start(id))?;
         Ok(cluster)
     }
 
@@ -70,14 +70,14 @@ impl<'a, E: Engine> Cluster<'a, E> {
         // Virtual time would not wait for the log's threads.
         let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
         let log = FileLog::open_in_with_config(self.disk.folder(id.to_string()), config).expect("a new log");
-        let builder = Node::builder("options", id, 1..=FOUNDERS, Sum::default())
+        let builder = Node::builder("options", id, 1..=INITIAL_MEMBERS, Sum::default())
             .storage(Watched(log, count_write))
             .transport(Watched(self.network.transport(id), count_frame))
             .clock(self.clock.clone())
             .engine::<E>()
             .engine_options(self.engine.clone())
             .options(Options { apply_on: ApplyOn::Inline, seed: Some(id), ..self.options.clone() });
-        let node = if id > FOUNDERS { builder.join().start() } else { builder.start() };
+        let node = if id > INITIAL_MEMBERS { builder.join().start() } else { builder.start() };
         self.nodes.push(node.map_err(|error| format!("it does not start: {error}"))?);
         Ok(())
     }
@@ -98,7 +98,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
 
     /// One joins, and another leaves. What has no known end is asked for again, as an operator does.
     async fn replace_one(&mut self) -> Result<(), String> {
-        let (new, old) = (FOUNDERS + 1, 1);
+        let (new, old) = (INITIAL_MEMBERS + 1, 1);
         self.start(new)?;
         let node = &self.nodes[1];
         for step in ["add_learner", "promote", "remove"] {

@@ -13,14 +13,14 @@ const STORE: StoreId = StoreId(1);
 
 type Member<E> = Replica<E, u32, u32>;
 
-fn founders() -> Membership {
+fn initial_members() -> Membership {
     let three = Membership::of_voters([1, 2, 3].map(NodeId)).expect("a few members");
     [1, 2, 3].into_iter().fold(three, |three, id| three.with_store(NodeId(id), STORE).expect("a member"))
 }
 
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let generation = Generation::new(1, NodeId(1));
-    SnapshotMark { index: Index(index), generation, membership: founders() }
+    SnapshotMark { index: Index(index), generation, membership: initial_members() }
 }
 
 /// One of three members, as of what its disk holds.
@@ -34,7 +34,7 @@ pub(crate) fn member<E: Engine>(
     let (node, engine, store) = (NodeId(id), E::NAME, STORE);
     let identity = Identity { cluster, node, engine, store, incarnation };
     let (now, options, engine) = (Time::ZERO, Options::default(), E::Options::default());
-    let start = Start { identity, founders: founders(), snapshot, now, seed: id, options, engine };
+    let start = Start { identity, founders: initial_members(), snapshot, now, seed: id, options, engine };
     Replica::recover(start, Recovered { outline, ..Recovered::default() }).expect("a sound log")
 }
 

@@ -146,13 +146,13 @@ impl<E: Engine> Trio<E> {
     }
 
     /// A node on a new disk, which was given these initial members.
-    pub(crate) fn start_among(&mut self, id: u64, founders: &[u64]) {
+    pub(crate) fn start_among(&mut self, id: u64, initial_members: &[u64]) {
         self.disks += 1;
-        let founders = Membership::of_voters(founders.iter().copied().map(NodeId)).unwrap();
-        self.start_given(id, Disk::empty(self.disks), founders);
+        let initial_members = Membership::of_voters(initial_members.iter().copied().map(NodeId)).unwrap();
+        self.start_given(id, Disk::empty(self.disks), initial_members);
     }
 
-    fn start_given(&mut self, id: u64, mut disk: Disk, founders: Membership) {
+    fn start_given(&mut self, id: u64, mut disk: Disk, initial_members: Membership) {
         disk.log.crash();
         let cluster = ClusterName::new("trio").unwrap();
         let incarnation = Incarnation(self.now.0);
@@ -160,7 +160,7 @@ impl<E: Engine> Trio<E> {
             Identity { cluster, node: NodeId(id), engine: E::NAME, store: disk.store, incarnation };
         let (now, options, engine) = (self.now, self.options.clone(), E::Options::default());
         let (snapshot, applied) = disk.snapshot.clone().unzip();
-        let start = Start { identity, founders, snapshot, now, seed: self.now.0 + id, options, engine };
+        let start = Start { identity, founders: initial_members, snapshot, now, seed: self.now.0 + id, options, engine };
         let (store, outline, is_substitute) =
             (disk.store, disk.log.durable().outline().clone(), disk.is_substitute);
         let recovered = Recovered { store, outline, is_substitute, notes: Vec::new() };

@@ -56,12 +56,12 @@ pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: En
             .engine::<E>();
         if id > 3 { builder.join().start() } else { builder.start() }.unwrap()
     };
-    let founders = [1, 2, 3].map(|id| start(id, &["a", "b"]));
-    assert_eq!(founders[0].propose("c".to_owned()).await, Ok(3));
+    let initial_members = [1, 2, 3].map(|id| start(id, &["a", "b"]));
+    assert_eq!(initial_members[0].propose("c".to_owned()).await, Ok(3));
     let joined = start(4, &[]);
-    founders[1].add_learner(4, "").await.unwrap();
+    initial_members[1].add_learner(4, "").await.unwrap();
     assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("abc"));
-    stop(founders.into_iter().chain([joined])).await;
+    stop(initial_members.into_iter().chain([joined])).await;
 }
 
 /// An operator has restored a backup on one of three initial members: reads would differ for ever.
@@ -102,17 +102,17 @@ pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>(
             .engine::<E>();
         if id == 1 { builder.start() } else { builder.join().start() }.unwrap()
     };
-    let founder = start(1, &["a", "b"]);
-    assert_eq!(founder.propose(add("c")).await, Ok(3));
-    founder.shutdown().await;
-    let founder = start(1, &[]);
+    let initial_member = start(1, &["a", "b"]);
+    assert_eq!(initial_member.propose(add("c")).await, Ok(3));
+    initial_member.shutdown().await;
+    let initial_member = start(1, &[]);
     let joined = start(2, &[]);
-    founder.add_learner(2, "").await.unwrap();
-    for node in [&founder, &joined] {
+    initial_member.add_learner(2, "").await.unwrap();
+    for node in [&initial_member, &joined] {
         assert_eq!(node.read(|jobs| jobs.waiting.join("")).await.as_deref(), Ok("abc"));
     }
     joined.shutdown().await;
-    founder.shutdown().await;
+    initial_member.shutdown().await;
 }
 
 /// An initial member is started with a backup once, and without one from then on, even before the first write.

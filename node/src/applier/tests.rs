@@ -252,9 +252,9 @@ impl StateMachine for Kept {
 
 #[test]
 fn what_a_state_machine_keeps_itself_is_not_applied_again() {
-    let founders = Membership::of_voters([NodeId(1)]).expect("a few members");
+    let initial_members = Membership::of_voters([NodeId(1)]).expect("a few members");
     let kept = Kept { upto: Index(2), sum: 3, ..Kept::default() };
-    let mut applier = Applier::new(kept, founders);
+    let mut applier = Applier::new(kept, initial_members);
     let mut answers = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
         applier.apply(&entry(index, 0, commands), |reply| answers.push(reply)).unwrap();
@@ -274,15 +274,15 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
 
 #[test]
 fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
-    let founders = || Membership::of_voters([NodeId(1)]).expect("a few members");
-    let mut writer = Applier::new(Kept::default(), founders());
+    let initial_members = || Membership::of_voters([NodeId(1)]).expect("a few members");
+    let mut writer = Applier::new(Kept::default(), initial_members());
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
     let point = writer.snapshot().unwrap();
     let (mark, mut bytes) = (point.mark.clone(), Vec::new());
     point.write_to(&mut bytes).unwrap();
     for (upto, expected) in [(5, 100), (3, 100), (2, 6)] {
         let kept = Kept { upto: Index(upto), sum: 100, ..Kept::default() };
-        let mut reader = Applier::new(kept, founders());
+        let mut reader = Applier::new(kept, initial_members());
         reader.restore(mark.clone(), &mut &bytes[..]).unwrap();
         assert_eq!((reader.machine().sum, reader.applied()), (expected, Index(3)));
     }

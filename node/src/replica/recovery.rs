@@ -42,22 +42,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// # Errors
     /// [`StartError`] when the log and the snapshot, or the options, do not fit together.
     pub fn recover(start: Start<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
-        let Start { identity, founders, snapshot, now, seed, options, engine } = start;
+        let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
         let Recovered { mut outline, mut notes, is_substitute, .. } = recovered;
         let (node, timing, flow, mut effects) = (identity.node, options.timing, options.flow, Effects::new());
-        let setup = Setup { node, founders: founders.clone(), now, seed, timing, flow, options: engine };
+        let setup = Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref()).map(Box::new);
         match &bootstrap {
             Some(bootstrap) => {
                 outline = bootstrap.outline().clone();
                 begin_behind_state(&outline, &mut effects);
             }
-            None => begin(&mut outline, &founders, &mut effects),
+            None => begin(&mut outline, &initial_members, &mut effects),
         }
-        note_membership(&outline, &founders, &mut notes);
+        note_membership(&outline, &initial_members, &mut notes);
         let (marked, restored) = check_snapshot(identity.node, &outline, snapshot.as_ref())?;
         let engine = E::recover(setup, &outline)?;
-        let members = (&identity, &options, &founders);
+        let members = (&identity, &options, &initial_members);
         let members = Members::recover(members, (&outline, is_substitute), snapshot.as_ref(), bootstrap);
         let mut replica = Self {
             log: LogState::recover(&options, engine.standing().commit, &outline),
@@ -86,9 +86,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 /// A new log begins with the initial membership, at index 0. From then on the log lists the members.
-fn begin<M>(outline: &mut LogSummary, founders: &Membership, effects: &mut Effects<M>) {
+fn begin<M>(outline: &mut LogSummary, initial_members: &Membership, effects: &mut Effects<M>) {
     if outline.snapshot.is_none() {
-        let mark = SnapshotMark { membership: founders.clone(), ..SnapshotMark::default() };
+        let mark = SnapshotMark { membership: initial_members.clone(), ..SnapshotMark::default() };
         effects.write(Op::SnapshotMark(mark.clone()));
         outline.snapshot = Some(mark);
     }
@@ -117,18 +117,18 @@ fn check_snapshot(
     Ok((marked, restored))
 }
 
-fn note_membership(outline: &LogSummary, founders: &Membership, notes: &mut Vec<String>) {
+fn note_membership(outline: &LogSummary, initial_members: &Membership, notes: &mut Vec<String>) {
     let newest = outline.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
     let in_log = newest.or_else(|| outline.snapshot.as_ref().map(|mark| mark.membership.clone()));
     // A node that waits to be added was given no members.
-    let differs = |in_log: &Membership| !founders.voters().is_empty() && !in_log.has_same_members(founders);
+    let differs = |in_log: &Membership| !initial_members.voters().is_empty() && !in_log.has_same_members(initial_members);
     if let Some(in_log) = in_log.filter(differs) {
         let ids = |membership: &Membership| {
             membership.members().map(|node| node.to_string()).collect::<Vec<_>>().join(", ")
         };
         notes.push(format!(
             "the members given ({}) differ from those in the log ({}); the log counts",
-            ids(founders),
+            ids(initial_members),
             ids(&in_log)
         ));
     }

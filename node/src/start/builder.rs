@@ -235,7 +235,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         options.check(transport.frame_bytes_max())?;
-        let founders = if joins { Membership::default() } else { check_members(node, &members)? };
+        let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let (incarnation, seed) = (Incarnation(draw()?), options.seed.map_or_else(draw, Ok)?);
         let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
@@ -263,20 +263,20 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             None if own.is_some() || machine.may_block() => Placement::set(ApplyOn::Thread),
             None => Placement::measured(options.timing.heartbeat),
         };
-        let begins = recovered.outline.snapshot.as_ref().map_or(&founders, |mark| &mark.membership);
+        let begins = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
         let mut applier =
             Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
         let mut snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
-        let bootstraps_alone = founders.voters().len() == 1 && !recovered.is_substitute;
+        let bootstraps_alone = initial_members.voters().len() == 1 && !recovered.is_substitute;
         if bootstraps_alone && recovered.outline == LogSummary::default() {
-            let begins = (&founders, &mut recovered.outline);
+            let begins = (&initial_members, &mut recovered.outline);
             snapshot = given_state::keep(&mut applier, &*snapshots, snapshot, begins, &fallback)
                 .map_err(|failure| no_first_snapshot(node, &failure))?;
         }
         let start = Start {
             identity: identity.clone(),
-            founders,
+            founders: initial_members,
             snapshot,
             now: clock.now(),
             seed,
@@ -309,18 +309,18 @@ pub(crate) fn check_own(node: NodeId, own: Option<Index>, last: Index) -> Result
 
 pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membership, StartError> {
     let wrong = |problem| Err(StartError::Members { node, problem });
-    let Ok(founders) = Membership::of_voters(members.iter().copied()) else {
+    let Ok(initial_members) = Membership::of_voters(members.iter().copied()) else {
         return wrong("there are too many members; 3 or 5 are usual, 1024 the most");
     };
-    if founders.voters().len() != members.len() {
+    if initial_members.voters().len() != members.len() {
         return wrong("a node is listed twice among the members; list each once");
     }
-    if !founders.is_voter(node) {
+    if !initial_members.is_voter(node) {
         return wrong(
             "it is not among the members; the list names every initial member, this one included; a node that was added later starts with `join()`, every time",
         );
     }
-    Ok(founders)
+    Ok(initial_members)
 }
 
 fn no_first_snapshot(node: NodeId, failure: &Failure) -> StartError {

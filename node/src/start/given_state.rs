@@ -28,14 +28,14 @@ pub(crate) fn keep<S: StateMachine>(
     applier: &mut Applier<S>,
     snapshots: &dyn SnapshotStorage,
     newest: Option<SnapshotMark>,
-    (founders, outline): (&Membership, &mut LogSummary),
+    (initial_members, outline): (&Membership, &mut LogSummary),
     fallback: &FallbackRuntime,
 ) -> Result<Option<SnapshotMark>, Failure> {
     // A state machine that persists its state itself and is ahead of its log is refused later, with the reason.
     if applier.is_ahead() {
         return Ok(newest);
     }
-    let begins = SnapshotMark { index: FIRST, generation: Generation::ZERO, membership: founders.clone() };
+    let begins = SnapshotMark { index: FIRST, generation: Generation::ZERO, membership: initial_members.clone() };
     match &newest {
         Some(newest) if *newest == begins => {}
         None if snapshots.is_available() && !is_blank(applier.machine())? => {

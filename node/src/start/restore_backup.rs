@@ -56,7 +56,7 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     (node, mut new): (NodeId, impl LogStorage),
     machine: S,
 ) -> Result<S, BackupError> {
-    let founders = check_members(node, &new_cluster.members)?;
+    let initial_members = check_members(node, &new_cluster.members)?;
     let (cluster, name) = (name_of(cluster)?, name_of(&new_cluster.name)?);
     if name == cluster {
         let problem = "the new cluster needs another name than the old one: by that its members tell those of the \
@@ -70,7 +70,7 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
         check::<S>(&backup, &cluster, &machine)?;
         // Lower than every generation of the new cluster.
         let (index, generation) = (backup.info.index, Generation::ZERO);
-        let mark = SnapshotMark { index, generation, membership: founders };
+        let mark = SnapshotMark { index, generation, membership: initial_members };
         wait(attach_empty::<E>(&name, node, &mut new))?;
         let copy = wait(new.snapshots().begin(&mark))?;
         let copying = Copying { backup, copy, owner, chunk: Bytes::new(), failed: None };

@@ -49,7 +49,7 @@ use crate::quorum_config::Mismatched;
 #[derive(Clone, Debug)]
 pub struct MultiPaxos {
     node: NodeId,
-    founders: Membership,
+    initial_members: Membership,
     /// Which voters decide about which slot.
     configurations: Configurations,
     quorums: Quorums,
@@ -328,8 +328,8 @@ impl MultiPaxos {
 /// A fingerprint of the protocol's state: without times, random numbers and working space.
 impl Hash for MultiPaxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, founders, configurations, quorums, window, acceptor, mismatched, log, .. } = self;
-        (node, founders, configurations, quorums, window, acceptor, mismatched, log).hash(state);
+        let Self { node, initial_members, configurations, quorums, window, acceptor, mismatched, log, .. } = self;
+        (node, initial_members, configurations, quorums, window, acceptor, mismatched, log).hash(state);
         (self.commit, self.applied, &self.learner).hash(state);
         (self.given_up, &self.watermark, &self.state, &self.supplies).hash(state);
         (&self.change, &self.handover).hash(state);

@@ -20,7 +20,7 @@ use crate::start::{acceptor_of, chosen_in, refuse};
 /// The chosen prefix starts from what is certain: the snapshot, and the watermark, which is only ever written for slots
 /// that are written, too. The rest is learnt from other members, or decided by the next leader.
 pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<MultiPaxos, StartError> {
-    let Setup { node, founders, now, seed, timing, flow, options } = setup;
+    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
@@ -33,7 +33,7 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
     let commit = chosen_in(outline);
     let log = TrackedLog::recover(outline.clone(), commit);
     let configurations =
-        configurations_of(&log, commit, &founders).map_err(|problem| refuse(node, problem))?;
+        configurations_of(&log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     for membership in configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
         quorums.check(membership)?; // a node that waits to be added knows no voters
     }
@@ -58,8 +58,8 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
         supplies: Supplies::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
         granted_until: now,
-        scratch: Vec::with_capacity(founders.members().count()),
-        founders,
+        scratch: Vec::with_capacity(initial_members.members().count()),
+        initial_members,
         log,
     };
     let mut has_leases = engine.lease.is_some();
@@ -72,16 +72,16 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
 fn configurations_of(
     log: &TrackedLog,
     commit: Index,
-    founders: &Membership,
+    initial_members: &Membership,
 ) -> Result<Configurations, String> {
-    let chosen = log.membership_as_of(commit, founders)?;
+    let chosen = log.membership_as_of(commit, initial_members)?;
     Configurations::new(chosen, commit).map_err(|error| error.to_string())
 }
 
 impl MultiPaxos {
     /// Updates the members in use, after a membership was chosen or came with a snapshot.
     pub(super) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
-        let found = configurations_of(&self.log, self.commit, &self.founders);
+        let found = configurations_of(&self.log, self.commit, &self.initial_members);
         let sound = found.and_then(|configurations| {
             self.quorums.check(configurations.newest()).map_err(|error| error.to_string())?;
             Ok(configurations)

@@ -15,7 +15,7 @@ use crate::start::{acceptor_of, chosen_in, refuse};
 /// An engine in the state that its storage holds. The proposals of an earlier incarnation are lost; its ballots are
 /// not.
 pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Paxos, StartError> {
-    let Setup { node, founders, now, seed, timing, flow, options } = setup;
+    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     options.check()?;
@@ -23,7 +23,7 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Pax
     let acceptor = acceptor_of(node, outline, QuorumConfig { window: 0, quorums })?;
     let commit = chosen_in(outline);
     let log = TrackedLog::recover(outline.clone(), commit);
-    let membership = log.membership_as_of(commit, &founders).map_err(|problem| refuse(node, problem))?;
+    let membership = log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     quorums.check(&membership)?;
     let mut timers = Timers::new(timing, now, seed, node);
     let reads = Reads::new(timers.roll());

@@ -28,14 +28,14 @@ impl Chosen {
         self.looked.remove(&node);
     }
 
-    pub(super) fn written<E: Engine>(&mut self, founders: &Membership, member: &Member<E>) -> Checked {
+    pub(super) fn written<E: Engine>(&mut self, initial_members: &Membership, member: &Member<E>) -> Checked {
         let commit = member.engine().map_or(Index::ZERO, |engine| engine.standing().commit);
         // Slots that are known to be chosen do not change on this disk, and were checked before.
         let from = self.looked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
             let by = self.accepted.entry((*index, entry.generation)).or_default();
             let newest = self.memberships.range(..*index).next_back();
-            let membership = newest.map_or(founders, |(_, membership)| membership);
+            let membership = newest.map_or(initial_members, |(_, membership)| membership);
             if !by.insert(member.id) || !decides(membership, *index, |node| by.contains(&node)) {
                 continue;
             }

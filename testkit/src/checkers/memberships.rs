@@ -28,10 +28,10 @@ pub(super) struct Memberships {
 }
 
 impl Memberships {
-    pub(super) fn new(founders: Membership) -> Self {
+    pub(super) fn new(initial_members: Membership) -> Self {
         Self {
-            counted: (Index::ZERO, founders.clone()),
-            committed: BTreeMap::from([(Index::ZERO, founders)]),
+            counted: (Index::ZERO, initial_members.clone()),
+            committed: BTreeMap::from([(Index::ZERO, initial_members)]),
         }
     }
 
@@ -249,17 +249,17 @@ mod tests {
 
     #[test]
     fn what_is_known_to_be_chosen_below_an_entry_counts_and_what_is_above_it_does_not() {
-        let (founders, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
-        let mut memberships = Memberships::new(founders.clone());
+        let (initial_members, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
+        let mut memberships = Memberships::new(initial_members.clone());
         let below = |memberships: &Memberships, about, known: &[(u64, &Membership)]| {
             let known = known.iter().map(|(index, members)| (Index(*index), (*members).clone()));
             memberships.chosen_below(Index(about), known)
         };
-        assert_eq!(below(&memberships, 9, &[]), founders);
+        assert_eq!(below(&memberships, 9, &[]), initial_members);
         assert_eq!(below(&memberships, 9, &[(7, &four)]), four, "chosen, though not applied");
         memberships.applied(&written(8, &with_effect_from())).unwrap();
         assert_eq!(below(&memberships, 9, &[(7, &four)]), with_effect_from(), "applied, and newer");
-        assert_eq!(below(&memberships, 8, &[]), founders, "an entry does not decide about itself");
+        assert_eq!(below(&memberships, 8, &[]), initial_members, "an entry does not decide about itself");
     }
 
     #[test]

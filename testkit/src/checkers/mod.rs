@@ -80,7 +80,7 @@ impl Watch {
 #[derive(Debug)]
 pub(crate) struct Checkers<E> {
     watch: Watch,
-    founders: Membership,
+    initial_members: Membership,
     agreement: agreement::Agreement,
     chosen: chosen::Chosen,
     completeness: completeness::Completeness,
@@ -97,11 +97,11 @@ pub(crate) struct Checkers<E> {
 
 impl<E: Engine> Checkers<E> {
     /// For so many nodes, of which these are members from the beginning.
-    pub(crate) fn new(founders: Membership, count: usize, watch: Watch) -> Self {
+    pub(crate) fn new(initial_members: Membership, count: usize, watch: Watch) -> Self {
         Self {
             watch,
-            memberships: memberships::Memberships::new(founders.clone()),
-            founders,
+            memberships: memberships::Memberships::new(initial_members.clone()),
+            initial_members,
             agreement: agreement::Agreement::default(),
             chosen: chosen::Chosen::default(),
             completeness: completeness::Completeness::default(),
@@ -171,7 +171,7 @@ impl<E: Engine> Checkers<E> {
             self.matching.written(&members[at], E::CAPABILITIES.holes)?;
         }
         if self.watch.has(chosen::NAME) && E::CAPABILITIES.holes {
-            self.chosen.written(&self.founders, &members[at])?;
+            self.chosen.written(&self.initial_members, &members[at])?;
         }
         Ok(())
     }

@@ -245,13 +245,13 @@ fn settled<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
 /// # Errors
 /// The operation.
 pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
-    let founders = Membership::of_voters((1..=3).map(NodeId)).expect("a few members");
+    let initial_members = Membership::of_voters((1..=3).map(NodeId)).expect("a few members");
     let node = NodeId(1);
     let mut engine = recover::<E>(node, &LogSummary::default(), options)
         .map_err(|error| Broken::new(COMPLETE, format!("an empty log cannot be started on: {error}")))?;
     let proposal = |sequence| ProposalId { node, incarnation: consensus_api::Incarnation(1), sequence };
     let transfer = Event::TransferLeadership { proposal: proposal(1), to: Some(NodeId(2)) };
-    let change = Event::ChangeMembership { proposal: proposal(2), membership: founders };
+    let change = Event::ChangeMembership { proposal: proposal(2), membership: initial_members };
     let able = [E::CAPABILITIES.leadership_transfer, E::CAPABILITIES.membership_change];
     for (event, able) in [transfer, change].into_iter().zip(able) {
         let (asked, mut effects) = (format!("{event:?}"), Effects::new());

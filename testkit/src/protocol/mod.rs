@@ -134,16 +134,16 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// These members, with empty logs.
-    pub fn founded(founders: Membership, seed: u64) -> Self {
-        Self::with_options(founders, E::Options::default(), seed)
+    pub fn founded(initial_members: Membership, seed: u64) -> Self {
+        Self::with_options(initial_members, E::Options::default(), seed)
     }
 
     /// The same with other options than the default.
-    pub fn with_options(founders: Membership, options: E::Options, seed: u64) -> Self {
+    pub fn with_options(initial_members: Membership, options: E::Options, seed: u64) -> Self {
         let mut cluster = Self {
             members: BTreeMap::new(),
             packets: Vec::new(),
-            founders: founders.clone(),
+            founders: initial_members.clone(),
             limits: FlowLimits::default(),
             options,
             options_of: BTreeMap::new(),
@@ -157,7 +157,7 @@ impl<E: Engine> Cluster<E> {
             sequence: 0,
             laws: 0,
         };
-        founders.members().for_each(|node| cluster.add(node.0, Image::default()));
+        initial_members.members().for_each(|node| cluster.add(node.0, Image::default()));
         cluster
     }
 
@@ -227,7 +227,7 @@ impl<E: Engine> Cluster<E> {
         let Member { now, incarnation, .. } = self.member(id);
         Setup {
             node: NodeId(id),
-            founders: self.founders_of(id),
+            founders: self.initial_members_of(id),
             now: *now,
             seed: self.seed.wrapping_mul(1_000_003) ^ (id << 32) ^ incarnation,
             timing: timing(),
@@ -245,7 +245,7 @@ impl<E: Engine> Cluster<E> {
         E::recover(setup, disk.durable().outline())
     }
 
-    fn founders_of(&self, id: u64) -> Membership {
+    fn initial_members_of(&self, id: u64) -> Membership {
         if self.joining.contains(&id) { Membership::default() } else { self.founders.clone() }
     }
 

@@ -125,7 +125,7 @@ impl<E: Engine> Cluster<E> {
         let begun = outline.snapshot.as_ref().map(|mark| mark.membership.clone());
         let membership = match entry {
             Some(entry) => Membership::decode(&entry.body).expect("it is one"),
-            None => begun.unwrap_or_else(|| self.founders_of(id)),
+            None => begun.unwrap_or_else(|| self.initial_members_of(id)),
         };
         let mark = SnapshotMark { index: applied, generation, membership };
         let keep_from = Index(applied.0.saturating_sub(kept)).next();

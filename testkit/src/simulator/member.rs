@@ -44,7 +44,7 @@ pub struct Member<E: Engine> {
     drift_permille: u64,
     pub(crate) options: Options,
     engine: E::Options,
-    founders: Membership,
+    initial_members: Membership,
     random: Random,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Running<E: Engine> {
 impl<E: Engine> Member<E> {
     pub(crate) fn new(
         id: NodeId,
-        founders: Membership,
+        initial_members: Membership,
         options: (Options, E::Options),
         clocks: (i64, u64),
         disk: Disk,
@@ -86,14 +86,14 @@ impl<E: Engine> Member<E> {
             drift_permille,
             options,
             engine,
-            founders,
+            initial_members,
             random,
         }
     }
 
     /// Whether it is an initial member, rather than one that waits to be added.
     pub(crate) fn is_initial(&self) -> bool {
-        !self.founders.voters().is_empty()
+        !self.initial_members.voters().is_empty()
     }
 
     /// Whether its disk holds this entry durably: in the log, or in a snapshot that covers it.
@@ -146,7 +146,7 @@ impl<E: Engine> Member<E> {
         identity.store = recovered.store;
         // A node that starts later runs the same program or a newer one.
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
-        let begins = recovered.outline.snapshot.as_ref().map_or(&self.founders, |mark| &mark.membership);
+        let begins = recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
         let mut applier = Applier::new(Ledger::of_version(version), begins.clone());
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {
@@ -155,7 +155,7 @@ impl<E: Engine> Member<E> {
         }
         let start = Start {
             identity,
-            founders: self.founders.clone(),
+            founders: self.initial_members.clone(),
             snapshot: snapshot.map(|(mark, _)| mark),
             now: self.local(now),
             seed: self.random.next(),
@@ -200,7 +200,7 @@ impl<E: Engine> Member<E> {
     fn recovered(&self, outline: &LogSummary) -> Option<E> {
         let setup = consensus_api::Setup {
             node: self.id,
-            founders: self.founders.clone(),
+            founders: self.initial_members.clone(),
             now: Time::ZERO,
             seed: 0,
             timing: self.options.timing,

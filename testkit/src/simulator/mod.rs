@@ -201,7 +201,7 @@ impl<E: Engine> Simulation<E> {
         let (nodes, faults) = (plan.nodes(), plan.faults().for_engine(E::CAPABILITIES));
         let spares = if faults.change_every_ms > 0 { admin_requests::SPARES } else { 0 };
         let ids: Vec<NodeId> = (1..=nodes + spares).map(NodeId).collect();
-        let founders = Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
+        let initial_members = Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
         let members = ids.iter().map(|id| {
             let skew = setup.between(0, faults.wall_skew_max_ms).cast_signed();
             let clocks = (skew, setup.between(0, faults.drift_max_permille));
@@ -211,7 +211,7 @@ impl<E: Engine> Simulation<E> {
             }
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A node that waits to be added gets no members.
-            let given = if founders.contains(*id) { founders.clone() } else { Membership::default() };
+            let given = if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
             Member::new(*id, given, (options, engine(*id)), clocks, disk, random.stream("member", id.0))
         });
         let mut simulation = Self {
@@ -221,7 +221,7 @@ impl<E: Engine> Simulation<E> {
             numbered: Numbered::default(),
             admin_requests: AdminRequests::default(),
             workload: None,
-            checkers: Checkers::new(founders.clone(), ids.len(), watch),
+            checkers: Checkers::new(initial_members.clone(), ids.len(), watch),
             committed: Index::ZERO,
             chances: Chances {
                 disk: random.stream("disk", 0),

@@ -38,8 +38,8 @@ impl StateMachine for Counter {
 }
 
 fn applier(runs: u32) -> Applier<Counter> {
-    let founders = Membership::of_voters([NodeId(1)]).expect("a few members");
-    Applier::new(Counter { runs, ..Counter::default() }, founders)
+    let initial_members = Membership::of_voters([NodeId(1)]).expect("a few members");
+    Applier::new(Counter { runs, ..Counter::default() }, initial_members)
 }
 
 fn entry(index: u64, kind: EntryKind, body: Bytes) -> Entry {

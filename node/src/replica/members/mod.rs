@@ -38,7 +38,7 @@ pub(crate) struct Members<O> {
 
 impl<O> Members<O> {
     pub(crate) fn recover(
-        (identity, options, founders): (&Identity, &Options, &Membership),
+        (identity, options, initial_members): (&Identity, &Options, &Membership),
         (outline, is_substitute): (&LogSummary, bool),
         snapshot: Option<&SnapshotMark>,
         bootstrap: Option<Box<Bootstrap<O>>>,
@@ -47,7 +47,7 @@ impl<O> Members<O> {
             admin: AdminRequests::new(),
             peers: TransportPeers::new(options.timing.election_timeout_min * 4, outline),
             stores: StoreGuard::new(is_substitute),
-            removal: RemovalDetector::recover(identity.node, founders, snapshot, outline),
+            removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
             initial_state: InitialState::recover(identity.node, snapshot, outline.snapshot.as_ref()),
             bootstrap,
             versions: Versions::new(),

@@ -85,12 +85,12 @@ impl<E: Engine> Schedule<E> {
     fn new(seed: u64, odds: Odds, draw: impl Fn(Plan) -> E::Options) -> Self {
         let voters = [1, 2, 3, 3, 4, 5, 5][seed as usize % 7];
         let last = voters + seed / 7 % 2;
-        let founders = Membership::new((1..=voters).map(NodeId), [], (voters + 1..=last).map(NodeId));
+        let initial_members = Membership::new((1..=voters).map(NodeId), [], (voters + 1..=last).map(NodeId));
         // In two of three schedules others wait to be added.
         let joining = if E::CAPABILITIES.membership_change { seed % 3 } else { 0 };
         let leases = E::CAPABILITIES.leader && seed % 4 == 1;
         let plan = Plan { seed, voters: Some(voters).filter(|_| joining == 0), leases, odds };
-        let mut cluster = Cluster::with_options(founders.expect("a few members"), draw(plan), seed);
+        let mut cluster = Cluster::with_options(initial_members.expect("a few members"), draw(plan), seed);
         cluster.limits = FlowLimits {
             inflight_frames_max: 1 + seed as usize % 4,
             inflight_bytes_max: 300 + 100 * (seed as usize % 5),
