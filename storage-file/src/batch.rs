@@ -97,7 +97,7 @@ fn header_checksum(bytes: &[u8; HEADER_BYTES], seed: Seed, offset: u64) -> u32 {
 
 /// The position of a batch, and its header but for what describes the operations.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct BatchPosition {
     pub(crate) seed: Seed,
     pub(crate) offset: u64,
     pub(crate) header: BatchHeader,
@@ -163,7 +163,7 @@ impl Body {
     }
 
     /// Writes the header of a batch with this body, for this position. Returns the header's checksum.
-    pub(crate) fn seal(self, batch: &mut [u8], place: &Place) -> u32 {
+    pub(crate) fn seal(self, batch: &mut [u8], place: &BatchPosition) -> u32 {
         let body_bytes = (batch.len() - HEADER_BYTES) as u32;
         let Self { op_count, ops_checksum } = self;
         let header = BatchHeader { body_bytes, op_count, ops_checksum, ..place.header };
@@ -174,7 +174,7 @@ impl Body {
 }
 
 /// Appends a batch with `padding` zeros after its operations. Returns its header's checksum.
-pub(crate) fn encode(ops: &[Op], padding: usize, place: &Place, out: &mut Vec<u8>) -> u32 {
+pub(crate) fn encode(ops: &[Op], padding: usize, place: &BatchPosition, out: &mut Vec<u8>) -> u32 {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     let mut body = Body::default();

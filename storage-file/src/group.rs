@@ -6,7 +6,7 @@
 
 use consensus_api::{Batch, WriteSeq};
 
-use crate::batch::{self, Body, HEADER_BYTES, Place};
+use crate::batch::{self, Body, HEADER_BYTES, BatchPosition};
 use crate::operation::Seed;
 use crate::parts::{self, Part};
 
@@ -63,7 +63,7 @@ impl Group {
     }
 
     /// Writes the header of a batch, now that its position is known. Returns the header's checksum.
-    pub(crate) fn seal(&mut self, number: usize, place: &Place) -> u32 {
+    pub(crate) fn seal(&mut self, number: usize, place: &BatchPosition) -> u32 {
         let batch = &mut self.batches[number];
         let bytes = &mut self.bytes[batch.start..batch.end];
         if batch.seed != place.seed {
@@ -75,7 +75,7 @@ impl Group {
     }
 
     /// Appends a batch without operations, padded with this many zeros. Returns its header's checksum.
-    pub(crate) fn fill(&mut self, zeros: usize, place: &Place) -> u32 {
+    pub(crate) fn fill(&mut self, zeros: usize, place: &BatchPosition) -> u32 {
         batch::encode(&[], zeros, place, &mut self.bytes)
     }
 

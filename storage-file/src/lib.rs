@@ -142,7 +142,7 @@ mod spare;
 pub mod tool;
 mod validation;
 mod window;
-mod worker;
+mod io_thread;
 mod writer;
 mod writer_thread;
 

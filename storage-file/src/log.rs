@@ -20,7 +20,7 @@ use crate::reader::FileReader;
 use crate::recycled::Recycled;
 use crate::snapshots::FileSnapshots;
 use crate::validation::RecoveryMode;
-use crate::worker::{Worker, guard};
+use crate::io_thread::{IoThread, guard};
 use crate::writer::Resources;
 use crate::writer_thread::WriterThread;
 
@@ -54,7 +54,7 @@ pub struct FileLog {
     resources: Resources,
     config: FileLogConfig,
     queue: Arc<Queue>,
-    reads: Worker,
+    reads: IoThread,
     /// Writes the log; `None` until it is attached.
     writer_thread: Option<WriterThread>,
     snapshots_begun: Arc<AtomicU64>,
@@ -110,9 +110,9 @@ impl FileLog {
         let shared = Arc::default();
         let worker = |name| {
             if config.inline {
-                Ok(Worker::inline(&path, &shared))
+                Ok(IoThread::inline(&path, &shared))
             } else {
-                Worker::spawn(name, &path, &shared)
+                IoThread::spawn(name, &path, &shared)
             }
         };
         Ok(Self {

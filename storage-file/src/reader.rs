@@ -22,7 +22,7 @@ use crate::operation::{self, Placed, Seed};
 use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
 use crate::validation;
-use crate::worker::Worker;
+use crate::io_thread::IoThread;
 
 /// How often, and at which interval, opening an older segment is retried while too many files are open.
 const ATTEMPTS: u32 = 100;
@@ -33,7 +33,7 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 pub struct FileReader {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) worker: Worker,
+    pub(crate) worker: IoThread,
 }
 
 impl fmt::Debug for FileReader {

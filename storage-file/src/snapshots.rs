@@ -36,7 +36,7 @@ use crate::segment::UNFINISHED;
 use crate::shared::lock;
 use crate::snapshot_file::{FinishedFile, UnfinishedFile};
 use crate::snapshots::blocks::Blocks;
-use crate::worker::Worker;
+use crate::io_thread::IoThread;
 
 /// The folder within the log's.
 pub(crate) const FOLDER: &str = "snapshots";
@@ -46,7 +46,7 @@ const ARRIVING: &str = ".part";
 /// The snapshots beside a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
     pub(crate) parent: Arc<dyn Folder>,
-    pub(crate) worker: Worker,
+    pub(crate) worker: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Numbers the unfinished files; shared by all handles of one log.
     pub(crate) begun: Arc<AtomicU64>,
@@ -302,11 +302,11 @@ impl Drop for UnfinishedSnapshot {
 struct Held<T: Send + Sync + 'static> {
     /// `None` only while it is being dropped.
     value: Option<Arc<T>>,
-    worker: Worker,
+    worker: IoThread,
 }
 
 impl<T: Send + Sync + 'static> Held<T> {
-    fn new(value: T, worker: &Worker) -> Self {
+    fn new(value: T, worker: &IoThread) -> Self {
         Self { value: Some(Arc::new(value)), worker: worker.clone() }
     }
 }
@@ -328,7 +328,7 @@ impl<T: Send + Sync + 'static> Drop for Held<T> {
 
 struct FileSnapshotWriter {
     unfinished: Held<Mutex<UnfinishedSnapshot>>,
-    worker: Worker,
+    worker: IoThread,
     len: u64,
 }
 
@@ -357,7 +357,7 @@ impl SnapshotWriter for FileSnapshotWriter {
 struct FileSnapshotReader {
     /// With the claim that keeps it whole once a newer snapshot has replaced it.
     file: Held<(FinishedFile, Option<Blocks>)>,
-    worker: Worker,
+    worker: IoThread,
 }
 
 #[async_trait]

@@ -16,11 +16,11 @@ use consensus_api::StorageError;
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::recycled::Recycled;
 use crate::shared::{Shared, lock};
-use crate::worker::Worker;
+use crate::io_thread::IoThread;
 pub(crate) use allocation::{Allocation, MAGIC, adopt, prepare};
 
 pub(crate) struct Spare {
-    worker: Worker,
+    worker: IoThread,
     preallocator: Arc<Preallocator>,
 }
 
@@ -57,7 +57,7 @@ impl Spare {
     pub(crate) fn new(
         folder: Arc<dyn Folder>,
         segment_bytes: u64,
-        worker: Worker,
+        worker: IoThread,
         shared: Arc<Shared>,
         recycled: Arc<Recycled>,
         ready: Option<Arc<dyn File>>,

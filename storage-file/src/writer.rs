@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use consensus_api::mutation::mutated;
 use consensus_api::{LogSummary, Op, StorageError, StoreId, WriteSeq};
 
-use crate::batch::{self, BatchHeader, PAGE_BYTES, Place};
+use crate::batch::{self, BatchHeader, PAGE_BYTES, BatchPosition};
 use crate::disk::{File, Folder, is_full};
 use crate::group::{Encoded, Group};
 use crate::parts::Part;
@@ -22,7 +22,7 @@ use crate::recycled::Recycled;
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::spare::Spare;
-use crate::worker::Worker;
+use crate::io_thread::IoThread;
 pub(crate) use marks::Mark;
 pub(crate) use start::{Found, Resources};
 use turnover::Seal;
@@ -47,7 +47,7 @@ pub(crate) struct Writer {
     folder: Arc<dyn Folder>,
     store: StoreId,
     shared: Arc<Shared>,
-    background: Worker,
+    background: IoThread,
     recycled: Arc<Recycled>,
     spare: Spare,
     segment_bytes: u64,
@@ -239,7 +239,7 @@ impl Writer {
         self.advance((self.buffer.len() - before) as u64, checksum);
     }
 
-    fn place(&self, is_end: bool) -> Place {
+    fn place(&self, is_end: bool) -> BatchPosition {
         let needed = self.segment.header.seq - self.oldest_claimed;
         let header = BatchHeader {
             seq: self.next_batch,
@@ -250,7 +250,7 @@ impl Writer {
             is_end,
             ..BatchHeader::default()
         };
-        Place { seed: self.segment.seed, offset: self.end, header }
+        BatchPosition { seed: self.segment.seed, offset: self.end, header }
     }
 
     /// Records that a batch of this length has its position.

@@ -10,7 +10,7 @@ use tracing::Span;
 
 use crate::queue::{News, Queue};
 use crate::shared::{Shared, lock};
-use crate::worker::guard;
+use crate::io_thread::guard;
 use crate::writer::{Mark, Writer};
 
 /// The log is idle after this long without batches, and its end is marked.

@@ -7,7 +7,7 @@ use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 
 /// The state that the invariants of both engines are about.
-pub(crate) struct Known<'a> {
+pub(crate) struct ChosenState<'a> {
     pub(crate) node: NodeId,
     pub(crate) acceptor: &'a Acceptor,
     pub(crate) log: &'a TrackedLog,
@@ -17,7 +17,7 @@ pub(crate) struct Known<'a> {
     pub(crate) watermark: Index,
 }
 
-impl Known<'_> {
+impl ChosenState<'_> {
     /// Panics unless this state is sound.
     pub(crate) fn check(&self, laws: &mut Laws) {
         let Self { log, commit, .. } = *self;

@@ -6,15 +6,15 @@ use consensus_api::{Index, Laws, Membership, ReadQueue};
 use super::peer::Peer;
 use super::proposer::Leadership;
 use super::{MultiPaxos, State};
-use crate::chosen::laws::{Known, check_quorums};
+use crate::chosen::laws::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
 
 impl MultiPaxos {
-    const fn known(&self) -> Known<'_> {
+    const fn chosen_state(&self) -> ChosenState<'_> {
         let Self { node, acceptor, log, commit, applied, watermark, .. } = self;
         let watermark = watermark.written();
-        Known { node: *node, acceptor, log, commit: *commit, applied: *applied, watermark }
+        ChosenState { node: *node, acceptor, log, commit: *commit, applied: *applied, watermark }
     }
 }
 
@@ -22,7 +22,7 @@ impl MultiPaxos {
 pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     let mut laws = Laws::default();
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
-    paxos.known().check(&mut laws);
+    paxos.chosen_state().check(&mut laws);
     laws.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
     laws.hold(paxos.given_up <= promised, "only ballots below a promised one are given up");
     for membership in paxos.configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
@@ -130,7 +130,7 @@ fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut 
 /// Panics unless `after` may follow `before` in one step.
 pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
     let mut laws = Laws::default();
-    before.known().check_step(&after.known(), &mut laws);
+    before.chosen_state().check_step(&after.chosen_state(), &mut laws);
     laws.hold(before.given_up <= after.given_up, "what is given up stays given up");
     if let (State::Proposing(old), State::Proposing(new)) = (&before.state, &after.state)
         && old.ballot == new.ballot

@@ -4,11 +4,11 @@
 //! So each keeper records the disks of all others, and refuses messages from any other disk.
 //!
 //! ```text
-//!   Founding ── all others have met it ──► Met ── all others know it ──► Member ── they know another ──► Replaced
+//!   Meeting ─── all others have met it ──► Met ── all others know it ──► Member ── they know another ──► Replaced
 //!       └────────── others know its number by another disk ──► Returning ── all have supplied it ──┘
 //! ```
 //!
-//! The first line is implemented in [`founding`](super::founding), the second in [`returning`](super::returning).
+//! The first line is implemented in [`bootstrap`](super::bootstrap), the second in [`returning`](super::returning).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ pub(super) struct Admission {
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
     /// No other keeper is known to vote yet: the keepers that have answered, and their disks.
-    Founding(BTreeMap<NodeId, StoreId>),
+    Meeting(BTreeMap<NodeId, StoreId>),
     /// It has recorded the disks of all others: the keepers that have recorded this one, too.
     Met(BTreeSet<NodeId>),
     /// It replaces a lost disk: what the others have supplied.
@@ -62,7 +62,7 @@ impl Admission {
     ) -> Result<Self, MessageError> {
         let (stage, number) = match hard_state.cloned() {
             None if store == StoreId::default() => (Stage::Member, 0),
-            None => (Stage::Founding(BTreeMap::new()), 0),
+            None => (Stage::Meeting(BTreeMap::new()), 0),
             Some(mut bytes) => match (bytes.try_get_u8()?, bytes.try_get_u64_le()?) {
                 (RETURNING, number) => (Stage::Returning(BTreeMap::new()), number),
                 (MET, number) => (Stage::Met(BTreeSet::new()), number),
@@ -93,7 +93,7 @@ impl Admission {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(match self.stage {
             // Before the others have answered there is nothing to write.
-            Stage::Founding(_) | Stage::Returning(_) => RETURNING,
+            Stage::Meeting(_) | Stage::Returning(_) => RETURNING,
             Stage::Met(_) => MET,
             Stage::Member | Stage::Replaced(_) => MEMBER,
         });
@@ -109,7 +109,7 @@ impl Registers {
         let missing = || self.unheard().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         match &self.admission.stage {
             Stage::Member => None,
-            Stage::Founding(_) | Stage::Met(_) => Some(format!(
+            Stage::Meeting(_) | Stage::Met(_) => Some(format!(
                 "the registers are not bootstrapped yet: all keepers must have connected once, and node {} has not answered; start it",
                 missing()
             )),
@@ -130,7 +130,7 @@ impl Registers {
     /// The others that this disk waits for.
     fn unheard(&self) -> Vec<NodeId> {
         let is_heard = |member: &NodeId| match &self.admission.stage {
-            Stage::Founding(met) => met.contains_key(member),
+            Stage::Meeting(met) => met.contains_key(member),
             Stage::Met(known_by) => known_by.contains(member),
             Stage::Returning(supplies) => supplies.get(member).is_some_and(Supplied::is_done),
             Stage::Member | Stage::Replaced(_) => true,
@@ -199,7 +199,7 @@ impl Registers {
     pub(super) fn continue_if_all_answered(&mut self, effects: &mut Effects<Message>) -> bool {
         while !self.admission.can_vote() && self.unheard().is_empty() {
             let next = match &self.admission.stage {
-                Stage::Founding(_) => Stage::Met(BTreeSet::new()),
+                Stage::Meeting(_) => Stage::Met(BTreeSet::new()),
                 _ => Stage::Member,
             };
             if !self.know_all() {
@@ -222,7 +222,7 @@ impl Registers {
     /// Records the disk of every keeper, as far as the others have reported them.
     fn know_all(&mut self) -> bool {
         let stores: Vec<(NodeId, StoreId)> = match &self.admission.stage {
-            Stage::Founding(met) => met.iter().map(|(node, store)| (*node, *store)).collect(),
+            Stage::Meeting(met) => met.iter().map(|(node, store)| (*node, *store)).collect(),
             Stage::Returning(supplies) => supplies.values().flat_map(Supplied::keepers).collect(),
             Stage::Met(_) | Stage::Member | Stage::Replaced(_) => Vec::new(),
         };

@@ -15,13 +15,13 @@
 //!   outcome is no longer remembered, it gets [`Ending::Forgotten`].
 //!
 //! * **A keeper is known by its disk,** and can vote with another one only once all others have supplied it: see `admission.rs`,
-//!   `founding.rs`, `returning.rs`.
+//!   `bootstrap.rs`, `returning.rs`.
 //!
 //! Members are fixed. Deleted keys leave a tombstone, which stays.
 
 mod acceptor;
 mod admission;
-mod founding;
+mod bootstrap;
 mod messages;
 mod proposer;
 mod returning;

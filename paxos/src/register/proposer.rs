@@ -316,7 +316,7 @@ impl Registers {
         if let Some(task) = self.tasks.get_mut(key) {
             task.round_seen = task.round_seen.max(promised.round);
             if task.ballot() == Some(number) && promised > number {
-                self.give_way_to(promised.node, key);
+                self.back_off_for(promised.node, key);
             }
         }
     }
@@ -328,12 +328,12 @@ impl Registers {
         let waits = matches!(task.stage, Stage::Idle) && task.lost;
         let passed_over = waits && ![before.node, self.node].contains(&ballot.node);
         if passed_over || task.ballot().is_some_and(|own| own < ballot) {
-            self.give_way_to(ballot.node, key);
+            self.back_off_for(ballot.node, key);
         }
     }
 
     /// Lets another member have its turn.
-    fn give_way_to(&mut self, member: NodeId, key: &Bytes) {
+    fn back_off_for(&mut self, member: NodeId, key: &Bytes) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.lost) = (Stage::Idle, true);
         self.backoff.learn(task.begun.take().map_or(Duration::ZERO, |begun| self.now.since(begun)));

@@ -75,7 +75,7 @@ impl Paxos {
             return;
         }
         if self.attempt.take().is_some() || (self.wanted.is_some() && ballot.node != self.node) {
-            self.give_way_to(ballot.node);
+            self.back_off_for(ballot.node);
         }
         self.held = None;
         self.acceptor.promise(ballot, (self.timers.now, &mut self.log), effects);

@@ -5,15 +5,15 @@ use consensus_api::{Index, Laws};
 
 use super::Paxos;
 use super::proposer::{Attempt, Stage};
-use crate::chosen::laws::{Known, check_quorums};
+use crate::chosen::laws::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
 
 impl Paxos {
-    const fn known(&self) -> Known<'_> {
+    const fn chosen_state(&self) -> ChosenState<'_> {
         let Self { node, acceptor, log, commit, applied, .. } = self;
         let watermark = log.watermark();
-        Known { node: *node, acceptor, log, commit: *commit, applied: *applied, watermark }
+        ChosenState { node: *node, acceptor, log, commit: *commit, applied: *applied, watermark }
     }
 }
 
@@ -21,7 +21,7 @@ impl Paxos {
 pub(super) fn check(paxos: &Paxos) -> u64 {
     let mut laws = Laws::default();
     let (log, promised) = (&paxos.log, paxos.acceptor.promised());
-    paxos.known().check(&mut laws);
+    paxos.chosen_state().check(&mut laws);
     for slot in paxos.names.keys() {
         laws.hold(
             *slot > paxos.commit,
@@ -79,7 +79,7 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Laws) {
 /// Panics unless `after` may follow `before` in one step.
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     let mut laws = Laws::default();
-    before.known().check_step(&after.known(), &mut laws);
+    before.chosen_state().check_step(&after.chosen_state(), &mut laws);
     let (wanted, still) = (before.wanted.as_ref(), after.wanted.as_ref());
     laws.hold(
         wanted.is_none() || wanted == still || before.commit < after.commit,

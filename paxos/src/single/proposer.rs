@@ -225,7 +225,7 @@ impl Paxos {
             // The member that had it does not answer. The others may decide without it, which takes another phase 1 at a new ballot.
             self.attempt = None;
             self.held = None;
-            self.give_way_to(from);
+            self.back_off_for(from);
         } else if from == self.node {
             self.supplies.of(from).accepted = Some((ballot, slot, accepted));
         } else {
@@ -341,7 +341,7 @@ impl Paxos {
         }
         if promised > ballot && self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == ballot) {
             self.attempt = None;
-            self.give_way_to(promised.node);
+            self.back_off_for(promised.node);
         }
     }
 

@@ -7,7 +7,7 @@ use super::{Body, Message, Paxos};
 use crate::chosen::{Purpose, Supply};
 use crate::log::Ballots as _;
 
-type Wanted = Supply<(Generation, Index, Generation)>;
+type SlotSupply = Supply<(Generation, Index, Generation)>;
 
 impl Paxos {
     /// Requests the ranges that other members wait for.
@@ -23,7 +23,7 @@ impl Paxos {
         self.supplies = supplies;
     }
 
-    fn supply_proposed(&self, supply: &mut Wanted, effects: &mut Effects<Message>) -> Option<Purpose> {
+    fn supply_proposed(&self, supply: &mut SlotSupply, effects: &mut Effects<Message>) -> Option<Purpose> {
         let lacks = |accepting: &Accepting| !accepting.acks.contains(&supply.to);
         let proposed = self
             .attempt
@@ -38,7 +38,7 @@ impl Paxos {
         Some(Purpose::Proposed)
     }
 
-    fn supply_accepted(&self, supply: &mut Wanted, effects: &mut Effects<Message>) -> Option<Purpose> {
+    fn supply_accepted(&self, supply: &mut SlotSupply, effects: &mut Effects<Message>) -> Option<Purpose> {
         let (ballot, slot, accepted) = supply.accepted?;
         if self.log.ballot_at(slot) != Some(accepted) {
             supply.accepted = None; // a higher ballot took its place, or the slot is compacted

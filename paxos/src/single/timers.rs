@@ -74,7 +74,7 @@ impl Timers {
 
 impl Paxos {
     /// Lets another member have its turn.
-    pub(super) fn give_way_to(&mut self, member: NodeId) {
+    pub(super) fn back_off_for(&mut self, member: NodeId) {
         let Timers { now, begun, backoff, dice, .. } = &mut self.timers;
         backoff.learn(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));
         self.timers.not_before = *now + backoff.wait(&self.membership, [member, self.node], dice);

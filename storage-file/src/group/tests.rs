@@ -7,13 +7,13 @@ use consensus_api::{
 };
 
 use super::{Encoded, Group};
-use crate::batch::{self, BatchHeader, Place};
+use crate::batch::{self, BatchHeader, BatchPosition};
 use crate::operation::Seed;
 
-fn place(seed: Seed, offset: u64) -> Place {
+fn place(seed: Seed, offset: u64) -> BatchPosition {
     let header =
         BatchHeader { seq: 7, durable_seq: 5, prev_checksum: 11, file_pages: 13, ..Default::default() };
-    Place { seed, offset, header }
+    BatchPosition { seed, offset, header }
 }
 
 /// Every kind of operation, with bodies with and without padding, and longer than what an operation's checksum covers.

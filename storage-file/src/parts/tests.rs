@@ -10,7 +10,7 @@ use consensus_api::{
 };
 
 use super::push;
-use crate::batch::{self, BatchHeader, Body, HEADER_BYTES, Place};
+use crate::batch::{self, BatchHeader, Body, HEADER_BYTES, BatchPosition};
 use crate::extents::tests::segment;
 use crate::extents::{Extents, Span};
 use crate::reader;
@@ -73,7 +73,7 @@ impl Written {
     fn write(&mut self, ops: &[Op], padding: usize) -> u64 {
         self.seq += 1;
         let header = BatchHeader { seq: self.seq, ..BatchHeader::default() };
-        let place = Place { seed: self.segment.seed, offset: self.end, header };
+        let place = BatchPosition { seed: self.segment.seed, offset: self.end, header };
         let mut bytes = Vec::new();
         batch::encode(ops, padding, &place, &mut bytes);
         let file = self.segment.file(&*SimulatedDisk::new(1).folder("/log")).unwrap();

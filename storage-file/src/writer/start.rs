@@ -10,7 +10,7 @@ use consensus_api::{LogSummary, StorageError, StoreId};
 
 use super::turnover::{Seal, begin};
 use super::{Mark, Writer};
-use crate::batch::{BatchHeader, Body, HEADER_BYTES, PAGE_BYTES, Place};
+use crate::batch::{BatchHeader, Body, HEADER_BYTES, PAGE_BYTES, BatchPosition};
 use crate::contents::Contents;
 use crate::disk::{File, Folder};
 use crate::group::Group;
@@ -20,7 +20,7 @@ use crate::recycled::Recycled;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::shared::{Shared, lock};
 use crate::spare::{self, Allocation, Spare};
-use crate::worker::Worker;
+use crate::io_thread::IoThread;
 
 /// The length of the first segment after a start: short, so that the start need not wait until a whole one is filled.
 const FIRST_BYTES: u64 = 1 << 20;
@@ -31,9 +31,9 @@ pub(crate) struct Resources {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
     /// Handles snapshots, and removes segments.
-    pub(crate) background: Worker,
+    pub(crate) background: IoThread,
     /// Prepares segments. That can take seconds, for which snapshots should not wait.
-    pub(crate) spares: Worker,
+    pub(crate) spares: IoThread,
     /// Segment files kept for reuse, until something else needs their space.
     pub(crate) recycled: Arc<Recycled>,
     pub(crate) segment_bytes: u64,
@@ -227,7 +227,7 @@ impl Writer {
             reach: u32::try_from(before.seq - oldest_needed + 1).unwrap_or(0),
             ..BatchHeader::default()
         };
-        let place = Place { seed: segment.seed, offset: segment::HEADER_BYTES, header };
+        let place = BatchPosition { seed: segment.seed, offset: segment::HEADER_BYTES, header };
         let Some(checksum) = copy_operations(old, last.segment.seed, &place, &mut page) else {
             return Ok(None);
         };
@@ -269,7 +269,7 @@ impl Writer {
 
 /// Appends a batch for this position to `out`, with all operations of the segment `old`, which has this seed. Returns its checksum;
 /// `None` if the operations have changed since recovery.
-fn copy_operations(old: &[u8], seed: Seed, place: &Place, out: &mut Vec<u8>) -> Option<u32> {
+fn copy_operations(old: &[u8], seed: Seed, place: &BatchPosition, out: &mut Vec<u8>) -> Option<u32> {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
     let (mut body, mut at) = (Body::default(), segment::HEADER_BYTES as usize);

@@ -1,4 +1,4 @@
-//! [`Driven`]: a log under test, driven as a node would, and [`Place`], where it is kept.
+//! [`Driven`]: a log under test, driven as a node would, and [`LogLocation`], where it is kept.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -18,14 +18,14 @@ const SEQ_STEP: u64 = 3;
 const FOR_HINTS: Duration = Duration::from_millis(200);
 
 /// Where a log is kept: what opens it, and whether it can be opened twice.
-pub(crate) struct Place<O> {
+pub(crate) struct LogLocation<O> {
     open: O,
     reopens: bool,
     /// What a failure on the way breaks.
     promise: &'static str,
 }
 
-impl<S: LogStorage, O: FnMut() -> S> Place<O> {
+impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     pub(crate) fn new(open: O, reopens: bool, promise: &'static str) -> Self {
         Self { open, reopens, promise }
     }

@@ -8,7 +8,7 @@ use consensus_api::{
     Batch, ClusterName, EngineName, Identity, Incarnation, Index, LogStorage, LogSummary, NodeId, Op,
 };
 
-use super::driven_log::{Driven, Place};
+use super::driven_log::{Driven, LogLocation};
 use super::log_reader::{bytes_max, whole_batches};
 use super::model::Model;
 use super::workload::{batches, entry, generation, identity, mark, puts};
@@ -50,11 +50,11 @@ pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Br
 }
 
 fn live<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O, reopens: bool) -> Result<(), Broken> {
-    check_ordered(Place::new(fresh(), reopens, ORDERED))?;
-    check_holes(Place::new(fresh(), reopens, HOLES))?;
+    check_ordered(LogLocation::new(fresh(), reopens, ORDERED))?;
+    check_holes(LogLocation::new(fresh(), reopens, HOLES))?;
     bytes_max(fresh)?;
     whole_batches(fresh)?;
-    check_compacted(Place::new(fresh(), reopens, COMPACTED))
+    check_compacted(LogLocation::new(fresh(), reopens, COMPACTED))
 }
 
 /// Promise 5: a new log is empty; another cluster, node or engine is refused and does no harm; the store keeps its number.
@@ -102,10 +102,10 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
 /// # Errors
 /// How it is broken.
 pub fn ordered<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    check_ordered(Place::new(fresh(), true, ORDERED))
+    check_ordered(LogLocation::new(fresh(), true, ORDERED))
 }
 
-fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Result<(), Broken> {
+fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut log = place.open()?;
     for round in 1..=8 {
@@ -129,10 +129,10 @@ fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Result<
 /// # Errors
 /// How it is broken.
 pub fn holes<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    check_holes(Place::new(fresh(), true, HOLES))
+    check_holes(LogLocation::new(fresh(), true, HOLES))
 }
 
-fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Result<(), Broken> {
+fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut log = place.open()?;
     log.write(puts(3, 4, 1).chain(puts(9, 9, 1)), &mut model)?;
@@ -154,10 +154,10 @@ fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Result<()
 pub fn compacted_stays_compacted<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
-    check_compacted(Place::new(fresh(), true, COMPACTED))
+    check_compacted(LogLocation::new(fresh(), true, COMPACTED))
 }
 
-fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Result<(), Broken> {
+fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
     let compact = |upto| Op::Compact { upto: Index(upto), generation: generation(1) };
     let mut model = Model::default();
     let mut log = place.open()?;
@@ -185,7 +185,7 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: Place<O>) -> Resul
 /// # Errors
 /// How it is broken.
 pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    let mut place = Place::new(fresh(), true, LAZY);
+    let mut place = LogLocation::new(fresh(), true, LAZY);
     let mut model = Model::default();
     let mut log = place.open()?;
     log.write(puts(1, 4, 1), &mut model)?;
@@ -212,7 +212,7 @@ pub fn durable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
     let appends = puts(1, 6, 1).chain([Op::HardState(Bytes::from_static(b"a vote"))]);
     let ops = appends.chain(puts(7, 8, 2)).chain([Op::SnapshotMark(mark(4, 1)), Op::TruncateFrom(Index(8))]);
     let batches: Vec<Batch> = ops.chain(puts(8, 8, 3)).map(|op| Batch::from_iter([op])).collect();
-    reopen_after_each(&mut Place::new(fresh(), true, DURABLE), &batches)
+    reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches)
 }
 
 /// Promise 1: a batch is there whole; here, one after the other, as an engine appends.
@@ -223,7 +223,7 @@ pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> 
     let vote = |round: u64| Op::HardState(Bytes::from(vec![round as u8; 17]));
     let batch = |at: u64| puts(3 * at + 1, 3 * at + 3, at).chain([vote(at)]).collect();
     let batches: Vec<Batch> = (0..6).map(batch).collect();
-    reopen_after_each(&mut Place::new(fresh(), true, ATOMIC), &batches)
+    reopen_after_each(&mut LogLocation::new(fresh(), true, ATOMIC), &batches)
 }
 
 /// Promises 1, 2, 6, 7 and 8 at once: whatever engines may write, in long sequences, opened again after each prefix:
@@ -232,10 +232,10 @@ pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> 
 /// # Errors
 /// How one of them is broken.
 pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    reopen_after_each(&mut Place::new(fresh(), true, DURABLE), &batches(1, 40))?;
+    reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches(1, 40))?;
     let batches = batches(2, 20);
     for count in 0..=batches.len() {
-        let mut place = Place::new(fresh(), true, ATOMIC);
+        let mut place = LogLocation::new(fresh(), true, ATOMIC);
         let mut log = place.open()?;
         for batch in &batches[..count] {
             log.submit(batch.clone())?;
@@ -248,7 +248,7 @@ pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> 
 }
 
 fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
-    place: &mut Place<O>,
+    place: &mut LogLocation<O>,
     batches: &[Batch],
 ) -> Result<(), Broken> {
     let mut log = place.open()?;

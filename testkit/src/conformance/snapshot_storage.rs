@@ -57,7 +57,7 @@ struct Shelf<S> {
     _log: S,
 }
 
-type Making = Box<dyn SnapshotWriter>;
+type Writer = Box<dyn SnapshotWriter>;
 
 impl<S: LogStorage> Shelf<S> {
     fn open(mut log: S, promise: &'static str) -> Result<Self, Broken> {
@@ -75,20 +75,20 @@ impl<S: LogStorage> Shelf<S> {
     }
 
     /// Begins a snapshot of these bytes and writes them all, without finishing it.
-    fn begin(&self, index: u64, bytes: &Bytes) -> Result<Making, Broken> {
+    fn begin(&self, index: u64, bytes: &Bytes) -> Result<Writer, Broken> {
         let writer = self.done("begin", wait(self.storage.begin(&mark(index, 1))))?;
         self.append(writer, bytes, bytes.len())
     }
 
     /// Receives these bytes from that disk up to `upto`, from wherever the storage says that it is.
-    fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Making, Broken> {
+    fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
         let delivery = Delivery { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
         let writer = self.done("receive", wait(self.storage.receive(&delivery)))?;
         self.append(writer, bytes, upto)
     }
 
     /// Appends these bytes from where the writer is, up to `upto`.
-    fn append(&self, mut writer: Making, bytes: &Bytes, upto: usize) -> Result<Making, Broken> {
+    fn append(&self, mut writer: Writer, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
         while (writer.len() as usize) < upto {
             let at = writer.len() as usize;
             let end = upto.min(at + SNAPSHOT_CHUNK_BYTES_MAX);
@@ -100,7 +100,7 @@ impl<S: LogStorage> Shelf<S> {
         Ok(writer)
     }
 
-    fn finish(&self, writer: Making) -> Result<(), Broken> {
+    fn finish(&self, writer: Writer) -> Result<(), Broken> {
         self.done("finish", wait(writer.finish()))
     }
 

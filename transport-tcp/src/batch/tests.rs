@@ -6,9 +6,9 @@ use super::*;
 
 /// A socket that accepts everything and records each write: the address and bytes of its slices.
 #[derive(Default)]
-struct Taken(Vec<Vec<(usize, Vec<u8>)>>);
+struct RecordingSocket(Vec<Vec<(usize, Vec<u8>)>>);
 
-impl AsyncWrite for Taken {
+impl AsyncWrite for RecordingSocket {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
         panic!("one piece at a time")
     }
@@ -41,7 +41,7 @@ async fn what_queued_is_one_write_and_entries_are_shared_by_all_peers() {
         .chain([Frame { head: Bytes::from_static(b"entries"), body: block.clone() }])
         .collect();
     for _peer in 0..2 {
-        let (mut batch, mut socket) = (Batch::new(FrameEncoder::new()), Taken::default());
+        let (mut batch, mut socket) = (Batch::new(FrameEncoder::new()), RecordingSocket::default());
         let mut plain = Vec::new();
         let mut encoder = FrameEncoder::new();
         for frame in &frames {

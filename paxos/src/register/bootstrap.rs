@@ -17,7 +17,7 @@ impl Registers {
         if self.admission.knows_others() {
             return self.send_known(from, store, effects);
         }
-        if let Stage::Founding(met) = &mut self.admission.stage
+        if let Stage::Meeting(met) = &mut self.admission.stage
             && met.get(&from).is_some_and(|met| *met != store)
         {
             met.remove(&from); // it has another disk now, which has to answer
@@ -27,7 +27,7 @@ impl Registers {
 
     /// Another keeper has answered this disk, and has no other one recorded for this node.
     pub(super) fn on_met(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
-        if let Stage::Founding(met) = &mut self.admission.stage {
+        if let Stage::Meeting(met) = &mut self.admission.stage {
             met.insert(from, store);
             self.continue_if_all_answered(effects);
         }
@@ -43,12 +43,12 @@ impl Registers {
         let is_own = known == self.admission.store || known == StoreId::default();
         let (is_later, is_newer) = (number > self.admission.number, number >= self.admission.number);
         match &mut self.admission.stage {
-            Stage::Founding(_) if is_own => self.on_met(from, store, effects),
+            Stage::Meeting(_) if is_own => self.on_met(from, store, effects),
             Stage::Met(known_by) if is_own => {
                 known_by.insert(from);
                 self.continue_if_all_answered(effects);
             }
-            Stage::Founding(_) | Stage::Met(_) => {
+            Stage::Meeting(_) | Stage::Met(_) => {
                 self.admission.notes.push(format!(
                     "node {} has lost its disk (store {known}): this one is new, and every other keeper is asked for what \
                      it holds",

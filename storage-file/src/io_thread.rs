@@ -21,14 +21,14 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Runs jobs one after the other, in order. Clones share the thread, which ends with the last of them.
 #[derive(Clone)]
-pub(crate) struct Worker {
+pub(crate) struct IoThread {
     /// `None` to run each job at once in the caller's thread: for simulation, which allows no concurrency.
     thread: Option<mpsc::Sender<Job>>,
     folder: Arc<Path>,
     shared: Arc<Shared>,
 }
 
-impl Worker {
+impl IoThread {
     /// A worker without a thread, for the log in `folder`.
     pub(crate) fn inline(folder: &Path, shared: &Arc<Shared>) -> Self {
         Self { thread: None, folder: folder.into(), shared: shared.clone() }
@@ -46,7 +46,7 @@ impl Worker {
     fn hand_over(&self, job: impl FnOnce() + Send + 'static) {
         match &self.thread {
             None => job(),
-            // The thread lives as long as any `Worker` that can send to it.
+            // The thread lives as long as any `IoThread` that can send to it.
             Some(jobs) => {
                 let span = Span::current();
                 drop(jobs.send(Box::new(move || span.in_scope(job))));
