@@ -11,7 +11,6 @@ use crate::batch::{self, BatchHeader};
 use crate::disk::{File, Folder};
 use crate::operation::Seed;
 use crate::shared::lock;
-use crate::spare;
 
 /// The offset of the first batch.
 pub(crate) const HEADER_BYTES: u64 = 4096;
@@ -19,6 +18,8 @@ pub(crate) const HEADER_BYTES: u64 = 4096;
 const COPY_AT: usize = 2048;
 const FIELDS_BYTES: usize = 88;
 const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
+/// The first bytes of a spare, in place of a segment's header.
+pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
 /// A file without a header is read in pieces of this length.
 const BLANK_BYTES: usize = 1 << 20;
 /// The version this program writes, and the newest it reads.
@@ -83,7 +84,7 @@ impl SegmentHeader {
         // A header whose write over the spare's mark was torn is valid.
         let found = copies.into_iter().find_map(Self::decode_fields);
         found.unwrap_or_else(|| {
-            let is_spare = copies.iter().any(|copy| copy.starts_with(&spare::MAGIC));
+            let is_spare = copies.iter().any(|copy| copy.starts_with(&SPARE_MAGIC));
             Err(if is_spare { HeaderProblem::Spare } else { HeaderProblem::Damaged })
         })
     }

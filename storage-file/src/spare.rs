@@ -17,7 +17,7 @@ use crate::disk::{File, Folder, is_out_of_files};
 use crate::recycled::Recycled;
 use crate::shared::{Shared, lock};
 use crate::io_thread::IoThread;
-pub(crate) use allocation::{Allocation, MAGIC, adopt, prepare};
+pub(crate) use allocation::{Allocation, adopt, prepare};
 
 pub(crate) struct Spare {
     worker: IoThread,

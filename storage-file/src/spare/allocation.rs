@@ -10,8 +10,6 @@ use crate::disk::{File, Folder};
 use crate::recycled::Recycled;
 use crate::segment::{self, UNFINISHED};
 
-/// The first bytes of a spare, in place of a segment's header.
-pub(crate) const MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
 /// A file is filled in pieces of this size, each synced before the next: a sync of the log waits for one piece at most.
 pub(super) const PIECE_BYTES: u64 = 256 << 10;
 /// If much is wanted at once, the log is writing a lot itself, and larger pieces take less disk time.
@@ -45,7 +43,7 @@ pub(crate) fn adopt(
             return Ok(None);
         }
         file.read_at(&mut page, 0)?;
-        Ok((page == segment::page(&MAGIC)).then_some(file))
+        Ok((page == segment::page(&segment::SPARE_MAGIC)).then_some(file))
     };
     look().map_err(StorageError::io("cannot read", folder.path().join(segment::file_name(seq))))
 }
@@ -80,7 +78,7 @@ impl Allocation {
             let is_recycled = recycled.map_or(Ok(false), |recycled| recycled.take(&name))?;
             let file = if is_recycled { folder.open(&name)? } else { folder.create(&name)? };
             if !mutated("file/spare-not-marked") {
-                file.write_at(&segment::page(&MAGIC), 0)?;
+                file.write_at(&segment::page(&segment::SPARE_MAGIC), 0)?;
             }
             let filled = if is_recycled { bytes } else { segment::HEADER_BYTES };
             Ok(Self { seq, bytes, file, filled })
