@@ -27,6 +27,7 @@
 //! [telling](simulator::Run::telling) logs what happened. docs/dev/testing.md continues from there.
 
 pub mod checkers;
+mod cluster;
 pub mod conformance;
 pub mod linearizability;
 pub mod protocol;

@@ -47,7 +47,7 @@ use bytes::Bytes;
 use consensus_api::{Engine, FlowLimits, Index, NodeId, Op, Role};
 
 use crate::protocol::Packet;
-use crate::simulator::Image;
+use crate::cluster::Image;
 use crate::workbench::{Choice, LIMITS, Workbench};
 
 /// An invalid line, or an expectation that failed: the line's number, and the problem.

@@ -1,7 +1,7 @@
 //! The answers that clients got are true: no acknowledged write is lost, no refused one happened, none happened twice.
 
 use super::{Checked, require};
-use crate::simulator::{History, Ledger, OperationResult as Outcome};
+use crate::cluster::{History, Ledger, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "answers";
 

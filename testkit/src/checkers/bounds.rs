@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Index, LogSummary, Standing};
 
 use super::{Checked, require};
-use crate::simulator::Member;
+use crate::cluster::Member;
 
 pub(super) const NAME: &str = "bounds";
 

@@ -9,7 +9,7 @@ use consensus_api::{Engine, EntryKind, Generation, Index, Membership, NodeId};
 
 use super::memberships::decides;
 use super::{Checked, Essence, require};
-use crate::simulator::{Member, essence};
+use crate::cluster::{Member, essence};
 
 pub(super) const NAME: &str = "chosen";
 

@@ -5,7 +5,7 @@ use consensus_api::{Engine, Index};
 
 use super::memberships::Memberships;
 use super::{Checked, Essence, require};
-use crate::simulator::Member;
+use crate::cluster::Member;
 
 pub(super) const NAME: &str = "durability";
 

@@ -2,7 +2,7 @@
 
 use consensus_api::Engine;
 
-use crate::simulator::Member;
+use crate::cluster::Member;
 
 pub(super) const NAME: &str = "invariants";
 

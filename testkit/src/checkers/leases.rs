@@ -4,7 +4,7 @@
 use consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 
 use super::require;
-use crate::simulator::{Member, Violation};
+use crate::cluster::{Member, Violation};
 
 pub(super) const NAME: &str = "leases";
 

@@ -8,7 +8,7 @@ use consensus_api::Time;
 use node::ReadLevel;
 
 use super::{Checked, require};
-use crate::simulator::{
+use crate::cluster::{
     History, IN_SESSION, KEYS, Ledger, Operation, OperationKind as Kind, OperationResult as Outcome,
 };
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, require, violated};
+use crate::cluster::{History, Operation, OperationKind as Kind, OperationResult as Outcome};
 use crate::linearizability::{Call, check};
-use crate::simulator::{History, Operation, OperationKind as Kind, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "linearizability";
 

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, LogTime, Time};
 
 use super::require;
-use crate::simulator::{Member, Violation};
+use crate::cluster::{Member, Violation};
 
 pub(crate) const NAME: &str = "log time";
 

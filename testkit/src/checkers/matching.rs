@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use consensus_api::{Engine, Generation, Index, NodeId, Run};
 
 use super::{Checked, Essence, require};
-use crate::simulator::{Image, Member, essence};
+use crate::cluster::{Image, Member, essence};
 
 pub(super) const NAME: &str = "matching";
 

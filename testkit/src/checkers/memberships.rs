@@ -11,7 +11,7 @@ use consensus_api::{
 use node::AdminRequest;
 
 use super::{Checked, require, violated};
-use crate::simulator::{AdminRequests, Member};
+use crate::cluster::{AdminRequests, Member};
 
 pub(super) const NAME: &str = "memberships";
 

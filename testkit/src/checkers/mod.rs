@@ -28,9 +28,7 @@ use bytes::Bytes;
 use consensus_api::{Engine, Entry, Error, Index, Membership, SnapshotMark, Standing, Time};
 use node::SessionAnswer;
 
-use crate::simulator::{
-    AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence,
-};
+use crate::cluster::{AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence};
 
 /// What must be the same of a committed entry on every node.
 pub(crate) type Essence = (u32, u64);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, require};
-use crate::simulator::{History, OperationResult as Outcome};
+use crate::cluster::{History, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "order";
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use consensus_api::{Engine, NodeId, Role};
 
 use super::{Checked, require};
-use crate::simulator::Member;
+use crate::cluster::Member;
 
 pub(super) const NAME: &str = "outsiders";
 

@@ -6,7 +6,7 @@ use consensus_api::{Error, Payload, StateMachine};
 use node::SessionAnswer;
 
 use super::{Checked, require, violated};
-use crate::simulator::{IN_SESSION, Ledger, Numbered, NumberedRequest};
+use crate::cluster::{IN_SESSION, Ledger, Numbered, NumberedRequest};
 
 pub(super) const NAME: &str = "sessions";
 

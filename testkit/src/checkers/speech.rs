@@ -6,7 +6,7 @@ use consensus_api::{Engine, PeerProgress, Role};
 
 use super::memberships::Memberships;
 use super::{Checked, require};
-use crate::simulator::{Member, Violation};
+use crate::cluster::{Member, Violation};
 
 pub(super) const NAME: &str = "speech";
 

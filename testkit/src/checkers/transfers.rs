@@ -7,7 +7,7 @@ use consensus_api::{Generation, Role, Standing};
 use node::AdminRequest;
 
 use super::{Checked, require};
-use crate::simulator::Asked;
+use crate::cluster::Asked;
 
 pub(super) const NAME: &str = "transfers";
 

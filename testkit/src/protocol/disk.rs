@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 
-use crate::simulator::Image;
+use crate::cluster::Image;
 
 /// A disk that loses writes in a crash unless they were completed.
 #[derive(Clone, Default, Debug)]

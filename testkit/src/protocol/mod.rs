@@ -21,7 +21,7 @@ use consensus_api::{
     ProposalId, ReadId, Refusal, Setup, SnapshotMark, StartError, Time, Timing, WriteSeq,
 };
 
-pub use crate::simulator::Image;
+pub use crate::cluster::Image;
 pub use disk::Disk;
 pub use links::{Links, one_timeout, two_timeouts};
 

@@ -7,11 +7,10 @@ use bytes::BytesMut;
 use consensus_api::{Engine, Error, Index, Payload};
 use node::ReadLevel;
 
-use super::history::{History, Kind as Operation, Result as Outcome};
-use super::member::OpId;
 use super::run::Checked;
 use super::{Happening, KEYS, Simulation, Violation};
 use crate::Random;
+use crate::cluster::{History, OpId, OperationKind as Operation, OperationResult as Outcome};
 use crate::recording::{Event, Kind};
 
 /// How many requests a pipeline hands over at once.

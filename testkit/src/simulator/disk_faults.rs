@@ -6,10 +6,10 @@ use std::time::Duration;
 use consensus_api::{Engine, Membership, NodeId, StoreId, Time};
 use node::AdminRequest;
 
-use super::medium::DiskFault;
 use super::run::Checked;
 use super::{Happening, Simulation, position};
 use crate::Random;
+use crate::cluster::DiskFault;
 
 impl<E: Engine> Simulation<E> {
     /// Whether every initial member has recorded the disks of all others, except those that lost theirs. All initial

@@ -13,16 +13,10 @@
 mod admin_requests;
 mod clients;
 mod coverage;
-mod disk;
 mod disk_faults;
 mod faults;
 mod frames;
-mod history;
-mod image;
 mod journal;
-mod machine;
-mod medium;
-mod member;
 mod network;
 mod nodes;
 mod retirements;
@@ -36,22 +30,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Entry, Index, Membership, NodeId, SnapshotMark, Time};
+use consensus_api::{Engine, Index, Membership, NodeId, SnapshotMark, Time};
 use node::{ChunkRead, ChunkWrite, CompactionPolicy, Load, Options, SnapshotSource};
 
-pub use admin_requests::{AdminRequests, Asked};
+pub use crate::cluster::{
+    AdminRequests, Asked, Disk, DiskFault, History, Image, KEYS, Ledger, Medium, Member, Numbered,
+    NumberedRequest, Operation, OperationKind, OperationResult, Violation,
+};
 pub use coverage::absent;
-pub use disk::Disk;
 pub use faults::{Faults, KINDS as FAULT_KINDS, NetworkFaults};
-pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
-pub use image::Image;
-pub use machine::{KEYS, Ledger};
-pub use medium::{DiskFault, Medium};
-pub use member::Member;
 pub use network::{Network, NetworkCounts};
 pub use run::{Run, run};
-pub(crate) use sessions::IN_SESSION;
-pub use sessions::{Numbered, Request as NumberedRequest};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{RunningNode, Turn, Workload};
 
@@ -102,15 +91,6 @@ pub struct Report {
     pub counts: BTreeMap<&'static str, u64>,
     /// How long after the end of all faults there was a leader.
     pub led_after: Option<Duration>,
-}
-
-/// A property that did not hold.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
-    /// The property.
-    pub property: &'static str,
-    /// What was seen.
-    pub what: String,
 }
 
 /// A cluster at one moment of a run.
@@ -211,7 +191,8 @@ impl<E: Engine> Simulation<E> {
             }
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A node that waits to be added gets no members.
-            let given = if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
+            let given =
+                if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
             Member::new(*id, given, (options, engine(*id)), clocks, disk, random.stream("member", id.0))
         });
         let mut simulation = Self {
@@ -309,9 +290,4 @@ fn options_of(faults: &Faults, random: &mut Random) -> Options {
 /// A digest of one more thing.
 fn mix(digest: u64, part: u64) -> u64 {
     (digest ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(31)
-}
-
-/// What of an entry must be the same on every node once it is committed.
-pub(crate) fn essence(entry: &Entry) -> (u32, u64) {
-    (entry.checksum, entry.proposal.sequence)
 }

@@ -5,13 +5,9 @@ use std::time::Duration;
 use consensus_api::{Engine, Failure, Index, NodeId, Op, Role, Standing, StorageError, Time};
 use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
 
-use super::history::Result as Outcome;
-use super::machine::KEYS;
-use super::member::{OpId, Running};
 use super::run::Checked;
-use super::sessions::IN_SESSION;
-use super::workload::parts;
-use super::{Happening, Own, Simulation, Violation, essence, position};
+use super::{Happening, Own, Simulation, Violation, position};
+use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, essence, parts};
 use crate::recording::{Event, Kind};
 
 /// How long a log waits before it looks whether there is room again.

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Role, Time};
 
-use super::disk::Disk;
-use super::medium::Medium;
 use super::{Happening, Plan, Report, Simulation, Violation, Workload, mix, position};
 use crate::checkers::Watch;
+use crate::cluster::{Disk, Medium};
 use crate::recording::{Kind, Recording};
 
 pub(crate) type Checked = Result<(), Violation>;

@@ -1,83 +1,15 @@
 //! Clients with sessions: they number their commands, and send each several times, to any node, also while an
 //! earlier attempt is under way, and sometimes after it was answered.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Engine, Error, Payload, Role, SessionId, SessionOp};
+use consensus_api::{Engine, Error, Payload, Role, SessionOp};
 use node::SessionAnswer;
 
-use super::member::OpId;
 use super::run::Checked;
 use super::{Happening, Simulation, Violation};
-
-/// The tickets, and the commands, of clients with sessions have this bit; others do not.
-pub(crate) const IN_SESSION: u64 = 1 << 63;
-
-/// All requests in sessions, by ticket.
-#[derive(Clone, Debug, Default)]
-pub struct Numbered {
-    requests: BTreeMap<u64, Request>,
-    clients: BTreeMap<u64, Option<SessionId>>,
-    newest: u64,
-}
-
-/// One request in a session: a command, or the opening of the session.
-#[derive(Clone, Debug)]
-pub struct Request {
-    client: u64,
-    /// The session; `None` for the request that opens one.
-    pub session: Option<SessionId>,
-    /// The number of the command in its session.
-    pub sequence: u64,
-    /// Its answer, encoded, if there is one.
-    pub answer: Option<Bytes>,
-    /// No client waits for it any more: the session has ended.
-    pub ended: bool,
-}
-
-/// Commands of one session that are under way at one time.
-const UNDER_WAY_MAX: usize = 3;
-
-impl Numbered {
-    /// The requests by their tickets, which are their commands' numbers, too.
-    pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
-        self.requests.iter().map(|(ticket, request)| (*ticket, request))
-    }
-
-    /// Whether no client waits for an answer.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.requests.values().all(|request| request.answer.is_some() || request.ended)
-    }
-
-    fn begin(&mut self, client: u64) -> Option<u64> {
-        let session = *self.clients.entry(client).or_default();
-        let of_session = |request: &&Request| request.client == client && request.session == session;
-        let open = |request: &&Request| of_session(request) && request.answer.is_none() && !request.ended;
-        let limit = if session.is_some() { UNDER_WAY_MAX } else { 1 };
-        if self.requests.values().filter(open).count() >= limit {
-            return None;
-        }
-        let sequence = self.requests.values().filter(of_session).count() as u64 + 1;
-        self.newest += 1;
-        let ticket = IN_SESSION | self.newest;
-        self.requests.insert(ticket, Request { client, session, sequence, answer: None, ended: false });
-        Some(ticket)
-    }
-
-    fn lowest_open(&self, session: SessionId) -> u64 {
-        let open = |request: &&Request| request.session == Some(session) && request.answer.is_none();
-        let lowest = self.requests.values().filter(open).map(|request| request.sequence).min();
-        lowest.unwrap_or(u64::MAX)
-    }
-
-    fn end_session(&mut self, session: SessionId) {
-        let of_session = self.requests.values_mut().filter(|request| request.session == Some(session));
-        of_session.filter(|request| request.answer.is_none()).for_each(|request| request.ended = true);
-        self.clients.values_mut().filter(|of| **of == Some(session)).for_each(|of| *of = None);
-    }
-}
+use crate::cluster::OpId;
 
 impl<E: Engine> Simulation<E> {
     /// A client with a session sends a new request, and will send another later.

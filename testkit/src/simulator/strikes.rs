@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Arrival, Engine, Frame, NodeId, StorageError, Time, Timing};
 
-use super::disk::NoStart;
 use super::run::Checked;
 use super::{Happening, Simulation, Violation, disk_faults, position};
+use crate::cluster::NoStart;
 use crate::recording::Kind;
 
 /// A fault.

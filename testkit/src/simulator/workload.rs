@@ -8,10 +8,9 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{ApplyContext, Engine, Entry, EntryKind, NodeId, Payload, SnapshotMark, Time};
 use node::ReadLevel;
 
-use super::history::{History, Kind};
-use super::member::OpId;
 use super::run::Checked;
 use super::{Happening, Simulation, Violation, position};
+use crate::cluster::{History, OpId, OperationKind as Kind, parts};
 
 /// A state machine on each simulated node, with its clients and checkers. See [`Run::serving`](super::Run::serving).
 ///
@@ -199,11 +198,4 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn outstanding(&self) -> Option<Violation> {
         self.workload.as_ref()?.outstanding()
     }
-}
-
-/// The node's part of a snapshot, and the workload's.
-pub(super) fn parts(snapshot: &[u8], has_workload: bool) -> (&[u8], &[u8]) {
-    let both = snapshot.split_last_chunk().filter(|_| has_workload);
-    let parts = both.and_then(|(both, length)| both.split_at_checked(u64::from_le_bytes(*length) as usize));
-    parts.unwrap_or((snapshot, &[]))
 }

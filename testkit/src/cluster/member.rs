@@ -11,7 +11,7 @@ use node::{Applier, ApplyWork, Options, Replica, Start};
 
 use super::disk::{Disk, NoStart};
 use super::machine::Ledger;
-use super::workload::parts;
+use super::parts;
 use crate::Random;
 
 /// The number of a client's operation. It is the ticket of the proposal or read.
@@ -146,7 +146,8 @@ impl<E: Engine> Member<E> {
         identity.store = recovered.store;
         // A node that starts later runs the same program or a newer one.
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
-        let begins = recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
+        let begins =
+            recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
         let mut applier = Applier::new(Ledger::of_version(version), begins.clone());
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {

@@ -1,0 +1,47 @@
+//! The state of a simulated cluster: members, their disks and state machines, and the requests of clients and operators.
+//!
+//! The [simulator](crate::simulator) changes it, and the [checkers](crate::checkers) read it. Users find it in the simulator's module.
+
+mod admin_requests;
+mod disk;
+mod history;
+mod image;
+mod machine;
+mod medium;
+mod member;
+mod sessions;
+
+use consensus_api::Entry;
+
+pub use admin_requests::{AdminRequests, Asked};
+pub use disk::Disk;
+pub(crate) use disk::NoStart;
+pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
+pub use image::Image;
+pub use machine::{KEYS, Ledger};
+pub use medium::{DiskFault, Medium};
+pub use member::Member;
+pub(crate) use member::{OpId, Running};
+pub(crate) use sessions::IN_SESSION;
+pub use sessions::{Numbered, Request as NumberedRequest};
+
+/// A property that did not hold.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Violation {
+    /// The property.
+    pub property: &'static str,
+    /// What was seen.
+    pub what: String,
+}
+
+/// What of an entry must be the same on every node once it is committed.
+pub(crate) fn essence(entry: &Entry) -> (u32, u64) {
+    (entry.checksum, entry.proposal.sequence)
+}
+
+/// The node's part of a snapshot, and the workload's.
+pub(crate) fn parts(snapshot: &[u8], has_workload: bool) -> (&[u8], &[u8]) {
+    let both = snapshot.split_last_chunk().filter(|_| has_workload);
+    let parts = both.and_then(|(both, length)| both.split_at_checked(u64::from_le_bytes(*length) as usize));
+    parts.unwrap_or((snapshot, &[]))
+}
