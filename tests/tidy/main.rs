@@ -3,6 +3,7 @@
 
 mod arrows;
 mod ci;
+mod circles;
 mod incidents;
 mod pages;
 mod patterns;
