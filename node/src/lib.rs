@@ -19,7 +19,8 @@
 //! ```
 //!
 //! * [`Replica`]: the engine, the recent log, and the requests that wait. No clock, no I/O: a simulator runs it as well.
-//! * [`Applier`]: the state machine, its position, and the sessions of clients. Runs beside the replica: a slow one delays no heartbeat.
+//! * [`Applier`]: the state machine, its position, and the sessions of clients. Runs on a thread, so a slow one delays no heartbeat; or on
+//!   the driver's task, if an option says so, or if the state machine never blocks and has proven quick.
 //! * `Driver`: one task that takes in events, lets the replica advance, and carries out its outputs.
 //! * [`Node`]: the handle users hold; [`Builder`] makes one.
 //! * Parts to assemble a node from within one process: [`MemoryLog`], [`LocalNetwork`], [`SystemClock`].
