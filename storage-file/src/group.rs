@@ -6,7 +6,7 @@
 
 use consensus_api::{Batch, WriteSeq};
 
-use crate::batch::{self, Body, HEADER_BYTES, BatchPosition};
+use crate::batch::{self, BatchPosition, Body, HEADER_BYTES};
 use crate::operation::Seed;
 use crate::parts::{self, Part};
 

@@ -120,6 +120,7 @@ mod group;
 mod identity;
 #[cfg(feature = "tool")]
 pub mod inspect;
+mod io_thread;
 mod log;
 mod operation;
 mod parts;
@@ -142,7 +143,6 @@ mod spare;
 pub mod tool;
 mod validation;
 mod window;
-mod io_thread;
 mod writer;
 mod writer_thread;
 

@@ -15,12 +15,12 @@ use crate::attach;
 use crate::config::FileLogConfig;
 use crate::disk::{Folder, Lock, RealFolder};
 use crate::identity;
+use crate::io_thread::{IoThread, guard};
 use crate::queue::Queue;
 use crate::reader::FileReader;
 use crate::recycled::Recycled;
 use crate::snapshots::FileSnapshots;
 use crate::validation::RecoveryMode;
-use crate::io_thread::{IoThread, guard};
 use crate::writer::Resources;
 use crate::writer_thread::WriterThread;
 

@@ -18,11 +18,11 @@ use consensus_api::{Entry, Index, LogReader, StorageError};
 use crate::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::extents::{Extent, Extents};
+use crate::io_thread::IoThread;
 use crate::operation::{self, Placed, Seed};
 use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
 use crate::validation;
-use crate::io_thread::IoThread;
 
 /// How often, and at which interval, opening an older segment is retried while too many files are open.
 const ATTEMPTS: u32 = 100;

@@ -31,12 +31,12 @@ use consensus_api::{
 
 use crate::disk::Folder;
 use crate::identity;
+use crate::io_thread::IoThread;
 use crate::recycled::Recycled;
 use crate::segment::UNFINISHED;
 use crate::shared::lock;
 use crate::snapshot_file::{FinishedFile, UnfinishedFile};
 use crate::snapshots::blocks::Blocks;
-use crate::io_thread::IoThread;
 
 /// The folder within the log's.
 pub(crate) const FOLDER: &str = "snapshots";

@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex};
 use consensus_api::StorageError;
 
 use crate::disk::{File, Folder, is_out_of_files};
+use crate::io_thread::IoThread;
 use crate::recycled::Recycled;
 use crate::shared::{Shared, lock};
-use crate::io_thread::IoThread;
 pub(crate) use allocation::{Allocation, adopt, prepare};
 
 pub(crate) struct Spare {

@@ -14,15 +14,15 @@ use std::time::{Duration, Instant};
 use consensus_api::mutation::mutated;
 use consensus_api::{LogSummary, Op, StorageError, StoreId, WriteSeq};
 
-use crate::batch::{self, BatchHeader, PAGE_BYTES, BatchPosition};
+use crate::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES};
 use crate::disk::{File, Folder, is_full};
 use crate::group::{Encoded, Group};
+use crate::io_thread::IoThread;
 use crate::parts::Part;
 use crate::recycled::Recycled;
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::spare::Spare;
-use crate::io_thread::IoThread;
 pub(crate) use marks::Mark;
 pub(crate) use start::{Found, Resources};
 use turnover::Seal;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use consensus_api::StorageError;
 use tracing::Span;
 
+use crate::io_thread::guard;
 use crate::queue::{News, Queue};
 use crate::shared::{Shared, lock};
-use crate::io_thread::guard;
 use crate::writer::{Mark, Writer};
 
 /// The log is idle after this long without batches, and its end is marked.

@@ -46,8 +46,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Engine, FlowLimits, Index, NodeId, Op, Role};
 
-use crate::protocol::Packet;
 use crate::cluster::Image;
+use crate::protocol::Packet;
 use crate::workbench::{Choice, LIMITS, Workbench};
 
 /// An invalid line, or an expectation that failed: the line's number, and the problem.

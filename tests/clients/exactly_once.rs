@@ -101,7 +101,11 @@ pub(crate) async fn an_expired_session_is_replaced_when_nothing_can_have_happene
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let long = client.execute(&LONG).await.unwrap();
-    assert_eq!(long.1.len(), 2 << 20, "an answer that is not remembered reaches the client that waits for it");
+    assert_eq!(
+        long.1.len(),
+        2 << 20,
+        "an answer that is not remembered reaches the client that waits for it"
+    );
     let late = ClientOptions { deadline: Duration::from_millis(1), ..forgetful };
     let client: Client<Counter> = Client::remote("counters", [(1_u64, "127.0.0.1:1")], late);
     let refused = client.execute(&1).await.unwrap_err();

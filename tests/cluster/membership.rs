@@ -223,8 +223,12 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
     let leader = members.node(1).wait_for_leader().await.unwrap().0;
     let (wiped, stays) = (leader % 3 + 1, members.node(leader));
     stays.propose(number(1)).await.unwrap();
-    let known =
-        stays.members().await.unwrap().store(NodeId(wiped)).expect("initial members are known by their stores");
+    let known = stays
+        .members()
+        .await
+        .unwrap()
+        .store(NodeId(wiped))
+        .expect("initial members are known by their stores");
     members.stop(wiped).await;
     members.start::<E>(wiped, &[1, 2, 3], false);
     let mut status = members.node(wiped).watch();

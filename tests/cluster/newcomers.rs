@@ -20,7 +20,8 @@ async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
         builder.start().unwrap()
     };
     let newcomer = (4, listeners.pop().unwrap());
-    let initial_members = (1..).zip(listeners).map(|initial_member| start(initial_member, peers[..3].to_vec()));
+    let initial_members =
+        (1..).zip(listeners).map(|initial_member| start(initial_member, peers[..3].to_vec()));
     let initial_members: Vec<Node<Ledger>> = initial_members.collect();
     let leader = initial_members[0].wait_for_leader().await.unwrap().0;
     let follower = peers[leader as usize % 3].clone();

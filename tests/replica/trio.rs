@@ -160,7 +160,15 @@ impl<E: Engine> Trio<E> {
             Identity { cluster, node: NodeId(id), engine: E::NAME, store: disk.store, incarnation };
         let (now, options, engine) = (self.now, self.options.clone(), E::Options::default());
         let (snapshot, applied) = disk.snapshot.clone().unzip();
-        let start = Start { identity, founders: initial_members, snapshot, now, seed: self.now.0 + id, options, engine };
+        let start = Start {
+            identity,
+            founders: initial_members,
+            snapshot,
+            now,
+            seed: self.now.0 + id,
+            options,
+            engine,
+        };
         let (store, outline, is_substitute) =
             (disk.store, disk.log.durable().outline().clone(), disk.is_substitute);
         let recovered = Recovered { store, outline, is_substitute, notes: Vec::new() };

@@ -45,7 +45,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
         let Recovered { mut outline, mut notes, is_substitute, .. } = recovered;
         let (node, timing, flow, mut effects) = (identity.node, options.timing, options.flow, Effects::new());
-        let setup = Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
+        let setup =
+            Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref()).map(Box::new);
         match &bootstrap {
             Some(bootstrap) => {
@@ -121,7 +122,9 @@ fn note_membership(outline: &LogSummary, initial_members: &Membership, notes: &m
     let newest = outline.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
     let in_log = newest.or_else(|| outline.snapshot.as_ref().map(|mark| mark.membership.clone()));
     // A node that waits to be added was given no members.
-    let differs = |in_log: &Membership| !initial_members.voters().is_empty() && !in_log.has_same_members(initial_members);
+    let differs = |in_log: &Membership| {
+        !initial_members.voters().is_empty() && !in_log.has_same_members(initial_members)
+    };
     if let Some(in_log) = in_log.filter(differs) {
         let ids = |membership: &Membership| {
             membership.members().map(|node| node.to_string()).collect::<Vec<_>>().join(", ")

@@ -35,7 +35,8 @@ pub(crate) fn keep<S: StateMachine>(
     if applier.is_ahead() {
         return Ok(newest);
     }
-    let begins = SnapshotMark { index: FIRST, generation: Generation::ZERO, membership: initial_members.clone() };
+    let begins =
+        SnapshotMark { index: FIRST, generation: Generation::ZERO, membership: initial_members.clone() };
     match &newest {
         Some(newest) if *newest == begins => {}
         None if snapshots.is_available() && !is_blank(applier.machine())? => {

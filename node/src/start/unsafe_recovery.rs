@@ -151,10 +151,12 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         machine: S,
     ) -> Result<S, StartError> {
         self.check(new_cluster, loss_accepted_of)?;
-        let initial_members = check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
+        let initial_members =
+            check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
         let (name, held) = (name_of(&new_cluster.name)?, self.held());
         // Lower than every generation of the new cluster.
-        let mark = SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
+        let mark =
+            SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
         let found = move || {
             wait(attach_empty::<E>(&name, node, &mut new))?;
             let applier = held.state(machine)?;

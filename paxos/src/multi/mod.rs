@@ -328,7 +328,9 @@ impl MultiPaxos {
 /// A fingerprint of the protocol's state: without times, random numbers and working space.
 impl Hash for MultiPaxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, initial_members, configurations, quorums, window, acceptor, mismatched, log, .. } = self;
+        let Self {
+            node, initial_members, configurations, quorums, window, acceptor, mismatched, log, ..
+        } = self;
         (node, initial_members, configurations, quorums, window, acceptor, mismatched, log).hash(state);
         (self.commit, self.applied, &self.learner).hash(state);
         (self.given_up, &self.watermark, &self.state, &self.supplies).hash(state);

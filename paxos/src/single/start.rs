@@ -23,7 +23,8 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Pax
     let acceptor = acceptor_of(node, outline, QuorumConfig { window: 0, quorums })?;
     let commit = chosen_in(outline);
     let log = TrackedLog::recover(outline.clone(), commit);
-    let membership = log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
+    let membership =
+        log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     quorums.check(&membership)?;
     let mut timers = Timers::new(timing, now, seed, node);
     let reads = Reads::new(timers.roll());

@@ -239,7 +239,11 @@ fn a_change_continues_from_a_snapshot_taken_in_its_middle() {
     assert_eq!(cluster.engine(2).membership(), &joint);
     cluster.elect(1);
     let settled = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few");
-    assert_eq!(cluster.engine(1).membership(), &settled, "and a member that loses its vote may stay to learn");
+    assert_eq!(
+        cluster.engine(1).membership(),
+        &settled,
+        "and a member that loses its vote may stay to learn"
+    );
     assert_eq!(cluster.role(3), Role::Learner);
 }
 

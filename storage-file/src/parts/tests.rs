@@ -10,7 +10,7 @@ use consensus_api::{
 };
 
 use super::push;
-use crate::batch::{self, BatchHeader, Body, HEADER_BYTES, BatchPosition};
+use crate::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES};
 use crate::extents::tests::segment;
 use crate::extents::{Extents, Span};
 use crate::reader;

@@ -10,17 +10,17 @@ use consensus_api::{LogSummary, StorageError, StoreId};
 
 use super::turnover::{Seal, begin};
 use super::{Mark, Writer};
-use crate::batch::{BatchHeader, Body, HEADER_BYTES, PAGE_BYTES, BatchPosition};
+use crate::batch::{BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::contents::Contents;
 use crate::disk::{File, Folder};
 use crate::group::Group;
+use crate::io_thread::IoThread;
 use crate::operation::Seed;
 use crate::recovery::LastSegment;
 use crate::recycled::Recycled;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::shared::{Shared, lock};
 use crate::spare::{self, Allocation, Spare};
-use crate::io_thread::IoThread;
 
 /// The length of the first segment after a start: short, so that the start need not wait until a whole one is filled.
 const FIRST_BYTES: u64 = 1 << 20;

@@ -175,8 +175,10 @@ impl<T: Transport> Trio<T> {
             match self.send(from, to, lane, frame.clone()) {
                 Ok(()) | Err(SendError::Full | SendError::Unreachable) => {}
                 Err(error) => {
-                    let what =
-                        format!("node {from} sent {} bytes to node {to}, and got the error: {error}", frame.len());
+                    let what = format!(
+                        "node {from} sent {} bytes to node {to}, and got the error: {error}",
+                        frame.len()
+                    );
                     return Err(Broken::new(self.promise, what));
                 }
             }

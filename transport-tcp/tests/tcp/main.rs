@@ -11,11 +11,11 @@ mod floods;
 mod handshake;
 mod hostile;
 mod journal;
-mod reconnects;
 mod member;
 mod moved;
 #[cfg(feature = "tls")]
 mod recipe;
+mod reconnects;
 mod secrets;
 mod speaker;
 mod strangers;

@@ -77,7 +77,8 @@ fn exceeding_a_limit_is_an_error() {
     while admitted.len() < 5 {
         admitted.push(wait_for("the room of those before", || cluster.connect(1).ok()));
     }
-    let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("the member accepts it, to send the reason");
+    let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
+        .expect("the member accepts it, to send the reason");
     let mut told = String::new();
     one_more.read_to_string(&mut told).expect("and the connection is closed");
     assert_eq!(told, "-ERR max number of clients reached\r\n");

@@ -43,10 +43,7 @@ fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
     load.assert_linearizable();
     let (pause, count) = (load.longest_pause(), load.answered());
     println!("{count} writes answered, none later than {} ms after the one before", pause.as_millis());
-    assert!(
-        pause < 2 * ELECTION_TIMEOUT,
-        "writes stalled for {pause:?}, two election timeouts and more"
-    );
+    assert!(pause < 2 * ELECTION_TIMEOUT, "writes stalled for {pause:?}, two election timeouts and more");
     let members = cluster.admin(5, &["members"]).unwrap();
     let listed: Vec<&str> = members.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(listed, ["node 4", "node 5", "node 6"], "{members}");

@@ -54,7 +54,9 @@ fn each_member_shows_its_status_and_the_missing_members() {
         let mends = !DefaultEngine::CAPABILITIES.leader || status.contains(&format!(" remove {gone}\""));
         status.contains("\"state\":\"degraded\"") && status.contains("\"connection\":\"closed\"") && mends
     };
-    wait_for("the page to name the missing member", || get(&cluster, asked, "/status.json").filter(is_missed));
+    wait_for("the page to name the missing member", || {
+        get(&cluster, asked, "/status.json").filter(is_missed)
+    });
 
     let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("there are three");
     cluster.kill(last);

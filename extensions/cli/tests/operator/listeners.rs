@@ -59,7 +59,9 @@ async fn a_listener_that_strangers_can_use_warns_at_every_start() {
         let operators = RestoreListener::open(address, "counters", access.clone()).await.unwrap();
         assert_eq!([between - before, warnings() - between], warns.map(usize::from), "{address}, {access:?}");
         for (address, warns) in [clients.local_addr(), operators.local_addr()].into_iter().zip(warns) {
-            assert!(!warns || log.count("WARN", &format!("neither secret nor certificate at {address}: ")) > 0);
+            assert!(
+                !warns || log.count("WARN", &format!("neither secret nor certificate at {address}: ")) > 0
+            );
         }
     }
 }

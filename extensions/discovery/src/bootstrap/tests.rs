@@ -152,7 +152,11 @@ fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
         let seeds = if half == 0 { [3] } else { [0] };
         simulation.run(Duration::from_secs(5), &seeds, |machine| usize::from(machine < 3), 0.0);
     }
-    assert_eq!(simulation.clusters().len(), 2, "machines with different lists of seeds are not distinguished");
+    assert_eq!(
+        simulation.clusters().len(),
+        2,
+        "machines with different lists of seeds are not distinguished"
+    );
 }
 
 #[test]

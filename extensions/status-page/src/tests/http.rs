@@ -149,7 +149,11 @@ fn who_is_slow_or_asks_much_is_disconnected() {
     assert!(!send(page.local_addr(), &long).contains("200 OK"));
 
     let idle = TcpStream::connect(page.local_addr()).unwrap();
-    assert_eq!(code(&get(page.local_addr(), "/health")), "200", "the client that holds the only connection loses it");
+    assert_eq!(
+        code(&get(page.local_addr(), "/health")),
+        "200",
+        "the client that holds the only connection loses it"
+    );
     drop(idle);
 }
 
