@@ -33,7 +33,7 @@
 //! IDENTITY                  cluster, node, engine, store id, format version; written once
 //! PLACE                     tells a copied folder from the original
 //! 0000000000000001.wal      segments, oldest first: batches of changes, each under checksums
-//! 0000000000000002.wal      the last one is written; one more may stand ready
+//! 0000000000000002.wal      the last one is written; one more may be a spare
 //! snapshots/….snap           the newest snapshot
 //! ```
 //!
@@ -120,6 +120,7 @@ mod group;
 mod identity;
 #[cfg(feature = "tool")]
 pub mod inspect;
+mod io_thread;
 mod log;
 mod operation;
 mod parts;
@@ -142,7 +143,6 @@ mod spare;
 pub mod tool;
 mod validation;
 mod window;
-mod worker;
 mod writer;
 mod writer_thread;
 

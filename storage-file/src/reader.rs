@@ -18,11 +18,11 @@ use consensus_api::{Entry, Index, LogReader, StorageError};
 use crate::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::extents::{Extent, Extents};
+use crate::io_thread::IoThread;
 use crate::operation::{self, Placed, Seed};
 use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
 use crate::validation;
-use crate::worker::Worker;
 
 /// How often, and at which interval, opening an older segment is retried while too many files are open.
 const ATTEMPTS: u32 = 100;
@@ -33,7 +33,7 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 pub struct FileReader {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) worker: Worker,
+    pub(crate) worker: IoThread,
 }
 
 impl fmt::Debug for FileReader {

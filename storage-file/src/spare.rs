@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex};
 use consensus_api::StorageError;
 
 use crate::disk::{File, Folder, is_out_of_files};
+use crate::io_thread::IoThread;
 use crate::recycled::Recycled;
 use crate::shared::{Shared, lock};
-use crate::worker::Worker;
-pub(crate) use allocation::{Allocation, MAGIC, adopt, prepare};
+pub(crate) use allocation::{Allocation, adopt, prepare};
 
 pub(crate) struct Spare {
-    worker: Worker,
+    worker: IoThread,
     preallocator: Arc<Preallocator>,
 }
 
@@ -57,7 +57,7 @@ impl Spare {
     pub(crate) fn new(
         folder: Arc<dyn Folder>,
         segment_bytes: u64,
-        worker: Worker,
+        worker: IoThread,
         shared: Arc<Shared>,
         recycled: Arc<Recycled>,
         ready: Option<Arc<dyn File>>,

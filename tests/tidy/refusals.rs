@@ -31,7 +31,7 @@ fn said(source: &Source) -> Vec<String> {
     literals.filter(|(at, _)| !is_claim(at)).map(|(_, text)| text).collect()
 }
 
-/// Why a node does not take up a log: what stands in functions that refuse one.
+/// Why a node does not take up a log: the texts in functions that refuse one.
 fn reasons(source: &Source) -> Vec<String> {
     if !STARTERS.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
@@ -77,7 +77,7 @@ fn unbroken(text: &str) -> String {
 }
 
 #[test]
-fn whatever_an_operator_is_told_of_a_log_is_on_the_page() {
+fn every_message_about_a_log_is_on_the_page() {
     let page = page("docs/storage-errors.md");
     assert_none(files("rs").iter().flat_map(|source| unknown(source, &page)));
 }

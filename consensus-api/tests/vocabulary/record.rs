@@ -1,4 +1,4 @@
-//! `record`: what goes in comes out, and damage is told, never believed.
+//! `record`: what goes in comes out, and damage is reported, never accepted.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -40,7 +40,7 @@ proptest! {
     }
 
     #[test]
-    fn every_truncation_is_told_and_takes_nothing(entry in entries()) {
+    fn every_truncation_is_detected_and_takes_nothing(entry in entries()) {
         let whole = encoded(&entry).freeze();
         for have in 0..whole.len() {
             let need = if have < HEADER_BYTES { HEADER_BYTES } else { whole.len() };
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn every_flipped_bit_under_the_checksum_is_told(entry in entries()) {
+    fn every_flipped_bit_under_the_checksum_is_detected(entry in entries()) {
         let whole = encoded(&entry);
         for bit in CHECKED_FROM * 8..whole.len() * 8 {
             let mut bytes = flipped(&whole, bit);
@@ -61,7 +61,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_of_length_or_checksum_is_told_even_when_more_records_follow(entry in entries()) {
+    fn a_flipped_bit_of_length_or_checksum_is_detected_though_more_records_follow(entry in entries()) {
         let whole = encoded(&entry);
         for bit in 0..8 * 8 {
             let mut bytes = flipped(&whole.repeat(3), bit);
@@ -173,7 +173,7 @@ fn fields_kept_for_later_are_refused_when_in_use() {
     }
 }
 
-/// Only the header is there: whoever believed the length would allocate, or wait for, up to 4 GiB.
+/// Only the header is there: a reader that trusted the length would allocate, or wait for, up to 4 GiB.
 #[test]
 fn a_length_beyond_the_limit_is_refused_from_the_header_alone() {
     for bytes_stated in [BODY_BYTES_MAX + 1, u32::MAX as usize] {

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, require, violated};
+use crate::cluster::{History, Operation, OperationKind as Kind, OperationResult as Outcome};
 use crate::linearizability::{Call, check};
-use crate::simulator::{History, Operation, OperationKind as Kind, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "linearizability";
 
@@ -40,7 +40,7 @@ fn by_witness(history: &History) -> Checked {
         }
         let (before, earlier) = newest;
         require(place >= before, "linearizable", || {
-            format!("operation {op} stands at {place}, though {earlier} at {before} was answered before")
+            format!("operation {op} is at {place}, though {earlier} at {before} was answered before")
         })?;
     }
     Ok(())

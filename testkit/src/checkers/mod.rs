@@ -28,9 +28,7 @@ use bytes::Bytes;
 use consensus_api::{Engine, Entry, Error, Index, Membership, SnapshotMark, Standing, Time};
 use node::SessionAnswer;
 
-use crate::simulator::{
-    AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence,
-};
+use crate::cluster::{AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence};
 
 /// What must be the same of a committed entry on every node.
 pub(crate) type Essence = (u32, u64);
@@ -80,7 +78,7 @@ impl Watch {
 #[derive(Debug)]
 pub(crate) struct Checkers<E> {
     watch: Watch,
-    founders: Membership,
+    initial_members: Membership,
     agreement: agreement::Agreement,
     chosen: chosen::Chosen,
     completeness: completeness::Completeness,
@@ -97,11 +95,11 @@ pub(crate) struct Checkers<E> {
 
 impl<E: Engine> Checkers<E> {
     /// For so many nodes, of which these are members from the beginning.
-    pub(crate) fn new(founders: Membership, count: usize, watch: Watch) -> Self {
+    pub(crate) fn new(initial_members: Membership, count: usize, watch: Watch) -> Self {
         Self {
             watch,
-            memberships: memberships::Memberships::new(founders.clone()),
-            founders,
+            memberships: memberships::Memberships::new(initial_members.clone()),
+            initial_members,
             agreement: agreement::Agreement::default(),
             chosen: chosen::Chosen::default(),
             completeness: completeness::Completeness::default(),
@@ -171,7 +169,7 @@ impl<E: Engine> Checkers<E> {
             self.matching.written(&members[at], E::CAPABILITIES.holes)?;
         }
         if self.watch.has(chosen::NAME) && E::CAPABILITIES.holes {
-            self.chosen.written(&self.founders, &members[at])?;
+            self.chosen.written(&self.initial_members, &members[at])?;
         }
         Ok(())
     }
@@ -246,7 +244,7 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(sessions::NAME) { sessions::unanswered(ticket, request, reply) } else { Ok(()) }
     }
 
-    /// An operator was told that an admin request is done.
+    /// A node answered an operator that an admin request is done.
     pub(crate) fn done(&self, asked: &Asked) -> Checked {
         if self.watch.has(transfers::NAME) { self.transfers.done(asked) } else { Ok(()) }
     }

@@ -46,7 +46,7 @@ fn as_strs(options: &[String]) -> Vec<&str> {
 }
 
 #[test]
-fn certificates_keep_out_who_has_a_wrong_one_or_none() {
+fn certificates_keep_out_peers_with_a_wrong_one_or_none() {
     let folder = TempDir::new().expect("a folder for the test");
     let (good, bad) = (folder.path().join("good"), folder.path().join("bad"));
     issue(&good);
@@ -175,7 +175,7 @@ fn at_sighup_certificates_of_no_use_are_refused_and_the_old_ones_stay() {
     for whom in ["members", "clients"] {
         let begins = format!("kv: node 3: for {whom}: the node's certificate cannot be read as PEM");
         let said = lines.find(|line| line.starts_with(&begins)).expect("it says so for each");
-        assert!(said.ends_with("; it goes on with what it had"), "{said}");
+        assert!(said.ends_with("; it keeps the previous credentials"), "{said}");
     }
     cluster.set(3, "k", "v");
     crate::processes::kill(&mut process);
