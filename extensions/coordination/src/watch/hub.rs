@@ -146,6 +146,8 @@ impl Inbox {
         if waiting.behind_from.is_some() {
             return; // it will find this in the history
         }
+        // The first change has woken the watch, which takes all at once.
+        let is_woken = !waiting.queue.is_empty();
         if waiting.queue.len() == WAITING_MAX {
             waiting.behind_from = waiting.queue.front().map(|(revision, _)| *revision);
             if mutated("watch/full-queue-dropped") {
@@ -159,7 +161,10 @@ impl Inbox {
             }
         }
         drop(waiting);
-        if !mutated("watch/nobody-woken") {
+        if mutated("watch/nobody-woken") {
+            return;
+        }
+        if !is_woken {
             self.waker.wake();
         }
     }

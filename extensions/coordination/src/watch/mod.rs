@@ -124,8 +124,10 @@ impl Watch {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             };
-            let events = changed.iter().flat_map(|(_, events)| events.iter());
-            let mut events: Vec<_> = events.filter(|event| self.shows(event)).cloned().collect();
+            let mut events = Vec::with_capacity(changed.len());
+            for (_, all) in &changed {
+                events.extend(all.iter().filter(|event| self.shows(event)).cloned());
+            }
             if mutated("watch/revision-cut-short") {
                 events.truncate(2);
             }

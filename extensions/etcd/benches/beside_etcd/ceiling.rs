@@ -27,9 +27,8 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use crate::client::VALUE;
+use crate::client::{VALUE, WATCHERS};
 use crate::outbox::Outbox;
-use crate::watchers::WATCHERS_PER_STREAM;
 use crate::{Failure, process};
 
 /// As long as a member's.
@@ -61,7 +60,7 @@ async fn connection(stream: TcpStream) -> Result<(), Failure> {
 
 async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Body>, Infallible> {
     if request.uri().path().ends_with("/Watch") {
-        return Ok(watch(request.into_body()));
+        return Ok(watch(request));
     }
     let put = |_: PutRequest| {
         PUTS.send_modify(|puts| *puts += 1);
@@ -78,8 +77,10 @@ async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
     })
 }
 
-/// Serves a full stream of watchers. Each gets the puts since its last message in one, as from a member.
-fn watch(requests: Incoming) -> hyper::Response<Body> {
+/// Serves a stream of watchers. Each gets the puts since its last message in one, as from a member.
+fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
+    let watchers =
+        call.headers().get(WATCHERS).and_then(|count| count.to_str().ok()?.parse().ok()).unwrap_or(1);
     let pair = KeyValue {
         key: "watched/1000".into(),
         value: Bytes::from_static(VALUE),
@@ -88,13 +89,15 @@ fn watch(requests: Incoming) -> hyper::Response<Body> {
         version: 1,
         lease: 0,
     };
-    let event = Event { kv: Some(pair), ..Event::default() };
+    let events = vec![Event { kv: Some(pair), ..Event::default() }];
+    let event = WatchResponse { events, ..WatchResponse::default() }.encode_to_vec();
+    let header = WatchResponse { header: Some(HEADER), ..WatchResponse::default() }.encode_to_vec();
     let message = move |events: usize| {
-        let events = vec![event.clone(); events];
-        let answer = WatchResponse { header: Some(HEADER), events, ..WatchResponse::default() };
-        let frame =
-            [&[0][..], &(answer.encoded_len() as u32).to_be_bytes(), &answer.encode_to_vec()].concat();
-        stream::repeat(Bytes::from(frame)).take(WATCHERS_PER_STREAM)
+        let bytes = (header.len() + events * event.len()) as u32;
+        let mut frame = [&[0][..], &bytes.to_be_bytes(), &header].concat();
+        frame.reserve(bytes as usize);
+        (0..events).for_each(|_| frame.extend_from_slice(&event));
+        stream::repeat(Bytes::from(frame)).take(watchers)
     };
     let created = message(0);
     let mut puts = PUTS.subscribe();
@@ -103,7 +106,7 @@ fn watch(requests: Incoming) -> hyper::Response<Body> {
         let now = *puts.wait_for(|now| *now > seen).await.ok()?;
         Some((now - seen, (puts, now)))
     });
-    tokio::spawn(requests.into_data_stream().for_each(|_| ready(())));
+    tokio::spawn(call.into_body().collect());
     let frames = created.chain(new_puts.flat_map(message)).map(|bytes| Ok::<_, Status>(Frame::data(bytes)));
     let mut response = hyper::Response::new(Body::new(StreamBody::new(frames)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

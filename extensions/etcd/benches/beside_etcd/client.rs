@@ -21,6 +21,8 @@ use crate::Failure;
 
 /// So many clients share a connection: HTTP/2 carries many requests at once.
 const CLIENTS_PER_CONNECTION: usize = 16;
+/// Metadata of a stream: how many watchers it has, so that the ceiling need not read its requests.
+pub const WATCHERS: &str = "watchers";
 pub const VALUE: &[u8] = &[7; 256];
 
 /// A client's share of a connection.
@@ -83,7 +85,9 @@ impl Client {
     pub async fn watch(&self, requests: Vec<WatchRequest>) -> Result<Streaming<WatchResponse>, Failure> {
         let mut client = self.0.clone();
         client.ready().await?;
-        let requests = Request::new(stream::iter(requests).chain(stream::pending()));
+        let watchers = requests.len().into();
+        let mut requests = Request::new(stream::iter(requests).chain(stream::pending()));
+        requests.metadata_mut().insert(WATCHERS, watchers);
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         Ok(client.streaming(requests, path, ProstCodec::default()).await?.into_inner())
     }

@@ -41,7 +41,6 @@ use std::{env, fs, thread};
 use tokio::runtime::{Builder, Runtime};
 
 use servers::{Program, Servers};
-use watchers::WATCHERS_PER_STREAM;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -73,9 +72,7 @@ impl Effort {
                 .split(',')
                 .map(str::parse)
                 .collect::<Result<_, _>>()?,
-            watchers: option("--watchers", "1000", "100")
-                .parse::<usize>()?
-                .next_multiple_of(WATCHERS_PER_STREAM),
+            watchers: option("--watchers", "1000", "20").parse()?,
             puts: option("--puts", "1000", "50").parse()?,
             keys: option("--keys", "1000000", "500").parse()?,
             settling_max: Duration::from_secs(if is_short { 0 } else { 60 }),

@@ -14,8 +14,8 @@ use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
 use crate::{Effort, Failure, heading_with_ratios, runtime};
 
-/// So many watchers share a stream, which has a connection of its own.
-pub const WATCHERS_PER_STREAM: usize = 100;
+/// So many watchers share a connection: on one stream, as Go's client has those of a process, or each on its own.
+const WATCHERS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 16;
 /// A stream that is silent for so long has lost an event.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -23,25 +23,27 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Prints the table. Ours come first, and the ceiling last.
 pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
-    let (events, mut worked_us) = ((effort.watchers * effort.puts) as f64, vec![Vec::new(); all.len()]);
-    let rounds = Rounds::run(&names, effort.rounds, |it| {
-        let before = all[it].worked()?;
-        let time = runtime()?.block_on(follow(&all[it], effort))?;
-        worked_us[it].push(all[it].worked()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
-        all[it].settle(effort.settling_max).map(|()| events / time.as_secs_f64())
-    })?;
     println!("\nEvents per second (µs of processor time that all members take for one):");
-    heading_with_ratios(&["watchers"], &names);
-    print!("| {} |", rate(effort.watchers as f64));
-    for (it, worked_us) in worked_us.iter().enumerate() {
-        print!(" {} ({:.2}) |", rate(rounds.median(it)), median(worked_us));
+    heading_with_ratios(&["watchers", "on each stream"], &names);
+    for per_stream in [WATCHERS_PER_CONNECTION, 1] {
+        let (events, mut worked_us) = ((effort.watchers * effort.puts) as f64, vec![Vec::new(); all.len()]);
+        let rounds = Rounds::run(&names, effort.rounds, |it| {
+            let before = all[it].worked()?;
+            let time = runtime()?.block_on(follow(&all[it], per_stream, effort))?;
+            worked_us[it].push(all[it].worked()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
+            all[it].settle(effort.settling_max).map(|()| events / time.as_secs_f64())
+        })?;
+        print!("| {} | {per_stream} |", rate(effort.watchers as f64));
+        for (it, worked_us) in worked_us.iter().enumerate() {
+            print!(" {} ({:.2}) |", rate(rounds.median(it)), median(worked_us));
+        }
+        (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
+        println!();
     }
-    (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
-    println!();
     Ok(())
 }
 
-async fn follow(servers: &Servers, effort: &Effort) -> Result<Duration, Failure> {
+async fn follow(servers: &Servers, per_stream: usize, effort: &Effort) -> Result<Duration, Failure> {
     let (url, mut streams) = (servers.leader().await?, JoinSet::new());
     let create = WatchCreateRequest {
         key: "watched/".into(),
@@ -49,12 +51,15 @@ async fn follow(servers: &Servers, effort: &Effort) -> Result<Duration, Failure>
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    for requests in vec![create; effort.watchers].chunks(WATCHERS_PER_STREAM) {
-        let mut answers = Client::connect(&url).await?.watch(requests.to_vec()).await?;
-        for _ in requests {
-            hear(&mut answers).await?;
+    for requests in vec![create; effort.watchers].chunks(WATCHERS_PER_CONNECTION) {
+        let client = Client::connect(&url).await?;
+        for requests in requests.chunks(per_stream) {
+            let mut answers = client.watch(requests.to_vec()).await?;
+            for _ in requests {
+                hear(&mut answers).await?;
+            }
+            streams.spawn(count(answers, requests.len() * effort.puts));
         }
-        streams.spawn(count(answers, requests.len() * effort.puts));
     }
     let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
     put_all(writers, effort.puts, |turn| format!("watched/{turn}"), VALUE).await?;

@@ -11,6 +11,7 @@ pub(crate) struct Shown<'a> {
 }
 
 impl<'a> Shown<'a> {
+    #[inline]
     pub(crate) fn of(pair: &'a KeyValue, has_value: bool) -> Self {
         let value = if has_value { &pair.value[..] } else { &[] };
         let lease = pair.lease.map_or(0, |lease| lease.0.cast_unsigned());
@@ -29,6 +30,7 @@ impl<'a> Shown<'a> {
         self.numbers.iter().filter(|(_, number)| *number != 0)
     }
 
+    #[inline]
     fn own_bytes(&self) -> usize {
         let texts: usize = self.texts().map(|(field, text)| field_bytes(*field, text.len())).sum();
         let numbers = self.numbers().map(|(field, number)| key_len(*field) + encoded_len_varint(*number));
@@ -36,11 +38,13 @@ impl<'a> Shown<'a> {
     }
 
     /// Its bytes as this field of another message.
+    #[inline]
     pub(crate) fn bytes(&self, field: u32) -> usize {
         field_bytes(field, self.own_bytes())
     }
 
     /// Appends it as this field of another message.
+    #[inline]
     pub(crate) fn encode(&self, field: u32, out: &mut Vec<u8>) {
         begin_field(field, self.own_bytes(), out);
         for (field, text) in self.texts() {
@@ -60,6 +64,7 @@ pub(crate) fn field_bytes(field: u32, bytes: usize) -> usize {
 }
 
 /// Appends what comes before such a content.
+#[inline]
 pub(crate) fn begin_field(field: u32, bytes: usize, out: &mut Vec<u8>) {
     push_key(field, WireType::LengthDelimited, out);
     push_number(bytes as u64, out);

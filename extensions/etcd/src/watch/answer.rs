@@ -1,8 +1,9 @@
 //! [`Answers`]: the messages of a stream of watchers, encoded piece by piece as the client takes them.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::vec;
+use std::{mem, vec};
 
 use bytes::Bytes;
 use coordination::Event;
@@ -22,8 +23,15 @@ const PREV_KV: u32 = 3;
 /// The field `type` of a delete. A put needs none.
 const DELETE: &[u8] = &[1 << 3, 1];
 
-/// One message. It shares its events with the store.
+/// Events for several watchers are encoded once, up to so many bytes.
+const SHARED_BYTES_MAX: u64 = 1 << 20;
+/// From so many bytes on they are a piece of their own, which is not copied.
+const UNCOPIED_BYTES_MIN: usize = 16 << 10;
+
+/// One message for each of some watchers. It shares its events with the store.
+#[derive(Default)]
 pub(super) struct Answer {
+    pub(super) ids: Arc<[i64]>,
     /// All else.
     pub(super) fields: WatchResponse,
     pub(super) events: Vec<Event>,
@@ -33,7 +41,7 @@ pub(super) struct Answer {
 
 impl From<WatchResponse> for Answer {
     fn from(fields: WatchResponse) -> Self {
-        Self { fields, events: Vec::new(), events_bytes: 0 }
+        Self { ids: [fields.watch_id].into(), fields, ..Self::default() }
     }
 }
 
@@ -62,38 +70,67 @@ fn encode(event: &Event, out: &mut Vec<u8>) {
 pub(super) struct Answers {
     /// `None` once it has ended.
     stream: Option<WatchStream>,
-    /// What is left of the message that was begun.
+    /// What is being sent, and how many of its messages were begun.
+    answer: (Answer, usize),
+    /// The events of that answer, if they are encoded once for all of its messages.
+    shared: Bytes,
+    /// What is left of the message that was begun: one or the other.
     unsent: vec::IntoIter<Event>,
-    /// Why the stream has ended, until the client is told.
+    unsent_bytes: Bytes,
+    /// Why the stream has ended, until that is sent.
     end: Option<Status>,
 }
 
 impl Answers {
     pub(super) fn of(stream: WatchStream) -> Self {
-        Self { stream: Some(stream), unsent: Vec::new().into_iter(), end: None }
+        let (shared, unsent, unsent_bytes) = Default::default();
+        Self { stream: Some(stream), answer: Default::default(), shared, unsent, unsent_bytes, end: None }
     }
 
-    /// All that can be said now, up to the size of a piece.
+    /// All that can be sent now, up to the size of a piece.
     fn next_piece(&mut self, cx: &mut Context<'_>) -> Vec<u8> {
         let mut piece = Vec::with_capacity(if self.unsent.len() > 0 { 2 * PIECE_BYTES } else { 0 });
-        while piece.len() < PIECE_BYTES {
+        while piece.len() < PIECE_BYTES && self.unsent_bytes.len() < UNCOPIED_BYTES_MIN {
             if let Some(event) = self.unsent.next() {
                 encode(&event, &mut piece);
                 continue;
             }
-            let Some(Poll::Ready(answer)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
-            else {
-                break;
+            piece.extend_from_slice(&mem::take(&mut self.unsent_bytes));
+            let begun = if let Some(&id) = self.answer.0.ids.get(self.answer.1) {
+                self.begin_message(id, &mut piece)
+            } else {
+                let Some(Poll::Ready(answer)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
+                else {
+                    break;
+                };
+                answer.unwrap_or_else(|| Err(Status::ok(""))).map(|answer| self.begin_answer(answer))
             };
-            let begun = answer.unwrap_or_else(|| Err(Status::ok(""))).and_then(|answer| {
-                pieces::begin(&answer.fields, answer.events_bytes, &mut piece).map(|()| answer.events)
-            });
-            match begun {
-                Ok(events) => self.unsent = events.into_iter(),
-                Err(status) => (self.stream, self.end) = (None, Some(status)),
+            if let Err(status) = begun {
+                (self.stream, self.answer, self.end) = (None, Default::default(), Some(status));
             }
         }
         piece
+    }
+
+    fn begin_answer(&mut self, mut answer: Answer) {
+        if answer.ids.len() > 1 && answer.events_bytes <= SHARED_BYTES_MAX {
+            let mut shared = Vec::with_capacity(answer.events_bytes as usize);
+            mem::take(&mut answer.events).iter().for_each(|event| encode(event, &mut shared));
+            self.shared = shared.into();
+        }
+        self.answer = (answer, 0);
+    }
+
+    fn begin_message(&mut self, id: i64, piece: &mut Vec<u8>) -> Result<(), Status> {
+        let (answer, begun) = &mut self.answer;
+        (answer.fields.watch_id, *begun) = (id, *begun + 1);
+        pieces::begin(&answer.fields, answer.events_bytes, piece)?;
+        (self.unsent, self.unsent_bytes) = if *begun == answer.ids.len() {
+            (mem::take(&mut answer.events).into_iter(), mem::take(&mut self.shared))
+        } else {
+            (answer.events.clone().into_iter(), self.shared.clone())
+        };
+        Ok(())
     }
 }
 
@@ -103,6 +140,9 @@ impl Body for Answers {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
+        if this.unsent_bytes.len() >= UNCOPIED_BYTES_MIN {
+            return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut this.unsent_bytes)))));
+        }
         let piece = this.next_piece(cx);
         match this.stream {
             _ if !piece.is_empty() => Poll::Ready(Some(Ok(Frame::data(piece.into())))),

@@ -1,8 +1,9 @@
 //! The service Watch: streams with many watchers each.
 
 mod answer;
+mod feed;
 mod stream;
-mod watcher;
+mod watchers;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};

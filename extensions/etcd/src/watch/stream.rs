@@ -1,6 +1,6 @@
 //! [`WatchStream`]: what one client hears of its watchers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::Revision;
-use futures::future::AbortHandle;
-use futures::stream::{BoxStream, SelectAll, Stream, StreamExt, unfold};
+use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
@@ -21,7 +20,8 @@ use crate::member::{Member, signed};
 use crate::standing::Standing;
 use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
 use crate::watch::answer::Answer;
-use crate::watch::watcher::{Notice, Watcher};
+use crate::watch::feed::{Notice, Wish};
+use crate::watch::watchers::Watchers;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
@@ -39,13 +39,9 @@ const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
-    watchers: SelectAll<Watcher>,
+    watchers: Watchers,
     /// The accounts, whenever they change.
     accounts: BoxStream<'static, Arc<Accounts>>,
-    /// What cancels each watcher that the client knows of.
-    ids: BTreeMap<i64, AbortHandle>,
-    /// The next id that the server chooses. It never goes back: a client may still be hearing of an earlier watcher.
-    next_id: i64,
     answers: VecDeque<Answer>,
     /// The client wants to know how far all of its watchers are.
     asks_for_progress: bool,
@@ -73,10 +69,8 @@ impl WatchStream {
         Self {
             member,
             requests: Some(requests),
-            watchers: SelectAll::new(),
+            watchers: Watchers::default(),
             accounts: accounts.boxed(),
-            ids: BTreeMap::new(),
-            next_id: 0,
             answers: VecDeque::new(),
             asks_for_progress: false,
             notifying: None,
@@ -110,8 +104,7 @@ impl WatchStream {
 
     /// An unknown id is ignored: the watcher may have ended meanwhile.
     fn cancel(&mut self, watch_id: i64) {
-        if let Some(canceller) = self.ids.remove(&watch_id) {
-            canceller.abort();
+        if self.watchers.remove(watch_id) {
             let header = self.member.header_now();
             let answer = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
             self.answers.push_back(answer.into());
@@ -120,19 +113,16 @@ impl WatchStream {
 
     /// Ends the watchers whose client may not read their keys any more.
     fn cancel_forbidden(&mut self, accounts: &Accounts) {
-        for watcher in self.watchers.iter().filter(|watcher| watcher.is_live()) {
-            if let Err(refusal) = accounts.check_read(self.member.caller(), &watcher.range)
-                && let Some(canceller) = self.ids.remove(&watcher.id)
-            {
-                canceller.abort();
-                self.answers.push_back(Answer::from(WatchResponse {
-                    header: self.member.header_now(),
-                    watch_id: watcher.id,
-                    canceled: true,
-                    cancel_reason: in_words(&of_account(refusal)),
-                    ..WatchResponse::default()
-                }));
-            }
+        let refusal = |(id, range)| Some((id, accounts.check_read(self.member.caller(), range).err()?));
+        for (watch_id, refusal) in self.watchers.ranges().filter_map(refusal).collect::<Vec<_>>() {
+            self.watchers.remove(watch_id);
+            self.answers.push_back(Answer::from(WatchResponse {
+                header: self.member.header_now(),
+                watch_id,
+                canceled: true,
+                cancel_reason: in_words(&of_account(refusal)),
+                ..WatchResponse::default()
+            }));
         }
     }
 
@@ -156,79 +146,61 @@ impl WatchStream {
             Err(_) => return Err(COMPACTED.to_owned()),
         };
         let id = match request.watch_id {
-            0 => self.choose_id(),
-            id if self.ids.contains_key(&id) => {
+            0 => self.watchers.choose_id(),
+            id if self.watchers.contains(id) => {
                 return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
             }
             id => id,
         };
-        let watch = self.member.watches().watch(range.clone(), Some(Revision(first)));
-        let (watcher, canceller) = Watcher::new(id, range, watch, request, room);
-        self.ids.insert(id, canceller);
-        self.watchers.push(watcher);
+        self.watchers.add(id, Wish::of(range, request), Revision(first), self.member.watches(), room);
         if request.progress_notify && self.notifying.is_none() {
             self.notifying = Some(interval_at(Instant::now() + NOTIFIED_EVERY, NOTIFIED_EVERY));
         }
         Ok(id)
     }
 
-    fn choose_id(&mut self) -> i64 {
-        while self.ids.contains_key(&self.next_id) {
-            self.next_id += 1;
-        }
-        self.next_id += 1;
-        self.next_id - 1
-    }
-
-    fn tell(&mut self, watch_id: i64, notice: Notice) {
+    /// Queues what a feed reports, for each of its watchers.
+    fn report(&mut self, ids: &[i64], notice: Notice) {
         match notice {
             Notice::Changes(revision, answers) => {
-                let header = self.member.header(revision);
+                let (header, ids) = (self.member.header(revision), Arc::<[i64]>::from(ids));
                 for mut answer in answers {
-                    answer.fields.header = header;
+                    (answer.fields.header, answer.ids) = (header, ids.clone());
                     self.answers.push_back(answer);
                 }
             }
             Notice::Compacted(compacted) => {
-                self.ids.remove(&watch_id);
-                self.answers.push_back(Answer::from(WatchResponse {
-                    header: Some(ResponseHeader::default()),
-                    watch_id,
-                    canceled: true,
-                    compact_revision: signed(compacted.0),
-                    ..WatchResponse::default()
-                }));
+                for &watch_id in ids {
+                    self.watchers.remove(watch_id);
+                    self.answers.push_back(Answer::from(WatchResponse {
+                        header: Some(ResponseHeader::default()),
+                        watch_id,
+                        canceled: true,
+                        compact_revision: signed(compacted.0),
+                        ..WatchResponse::default()
+                    }));
+                }
             }
         }
     }
 
-    /// Says how far all watchers are, once there is nothing left to show. So it is never ahead of an event.
+    /// Reports how far all watchers are, once there is nothing left to show. So it is never ahead of an event.
     fn announce_progress(&mut self) {
-        let progress = self.watchers.iter().map(Watcher::progress).min();
-        if let Some(Some(revision)) = progress.filter(|_| !self.ids.is_empty()) {
-            let header = self.member.header(revision);
-            self.answers.push_back(Answer::from(WatchResponse {
-                header,
-                watch_id: NO_WATCHER,
-                ..WatchResponse::default()
-            }));
+        if let Some(revision) = self.watchers.progress() {
+            self.report_progress(NO_WATCHER, revision);
             self.asks_for_progress = false;
         }
     }
 
     fn notify(&mut self) {
-        for watcher in self.watchers.iter_mut().filter(|watcher| watcher.is_notified) {
-            let progress = watcher.progress().filter(|_| watcher.is_idle && watcher.is_live());
-            if let Some(revision) = progress {
-                let (header, watch_id) = (self.member.header(revision), watcher.id);
-                self.answers.push_back(Answer::from(WatchResponse {
-                    header,
-                    watch_id,
-                    ..WatchResponse::default()
-                }));
-            }
-            watcher.is_idle = true;
+        for (watch_id, revision) in self.watchers.take_idle() {
+            self.report_progress(watch_id, revision);
         }
+    }
+
+    fn report_progress(&mut self, watch_id: i64, revision: Revision) {
+        let header = self.member.header(revision);
+        self.answers.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() }.into());
     }
 }
 
@@ -264,15 +236,13 @@ impl Stream for WatchStream {
                     Poll::Pending => {}
                 }
             }
-            let notice = this.watchers.poll_next_unpin(cx);
-            // Only now: who has lost a permission sees nothing that happened later.
+            let notice = this.watchers.poll_next(cx);
+            // Only now: a client that has lost a permission sees nothing that happened later.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);
             }
-            if let Poll::Ready(Some((id, notice))) = notice {
-                if this.ids.contains_key(&id) {
-                    this.tell(id, notice);
-                }
+            if let Poll::Ready((feed, notice)) = notice {
+                this.report(&this.watchers.of(feed), notice);
                 continue;
             }
             if this.asks_for_progress {

@@ -1,85 +1,49 @@
-//! [`Watcher`]: one watcher of a stream.
+//! [`Feed`]: the events of one or several watchers, as answers.
 
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use coordination::{Event, KeyRange, Refusal, Revision, Watch};
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::watch::answer::{Answer, event_bytes};
+use crate::wire::WatchCreateRequest;
 use crate::wire::watch_create_request::FilterType;
-use crate::wire::{WatchCreateRequest, WatchResponse};
 
 /// Events of one answer, in bytes, unless a single revision has more.
 const ANSWER_BYTES: u64 = 1 << 20;
 /// A client that accepts fragments gets none that is larger, unless a single event is.
 const FRAGMENT_BYTES_MAX: u64 = 2 << 20;
 
-/// One watcher of a stream. It is a stream itself, which ends once the watcher was cancelled.
-#[expect(clippy::struct_excessive_bools, reason = "most are wishes of the client, as it sent them")]
-pub(super) struct Watcher {
-    pub(super) id: i64,
+/// Numbers the feeds of a stream. None is used again.
+pub(super) type FeedId = u64;
+
+/// What a client asks of a watcher, but for its first revision.
+#[derive(Clone, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "as the client sent them")]
+pub(super) struct Wish {
     pub(super) range: KeyRange,
-    /// `None` once its changes are gone.
-    watch: Option<Watch>,
-    /// Resolves once it was cancelled.
-    cancelled: Abortable<Pending<()>>,
     shows_previous: bool,
     hides_puts: bool,
     hides_deletes: bool,
-    accepts_fragments: bool,
+    pub(super) accepts_fragments: bool,
     /// It gets an answer without events now and then, to know how far it is.
     pub(super) is_notified: bool,
-    /// It had no events since the last such answer was due.
-    pub(super) is_idle: bool,
-    _room: OwnedSemaphorePermit,
 }
 
-/// What a watcher has to say.
-pub(super) enum Notice {
-    /// These answers, which still lack a header, show all changes up to the revision.
-    Changes(Revision, Vec<Answer>),
-    /// The changes that it is to show next are gone, because the store was compacted up to this revision. The watcher has ended.
-    Compacted(Revision),
-}
-
-impl Watcher {
-    /// A watcher, and what cancels it.
-    pub(super) fn new(
-        id: i64,
-        range: KeyRange,
-        watch: Watch,
-        request: &WatchCreateRequest,
-        room: OwnedSemaphorePermit,
-    ) -> (Self, AbortHandle) {
-        let (cancelled, canceller) = abortable(pending());
+impl Wish {
+    pub(super) fn of(range: KeyRange, request: &WatchCreateRequest) -> Self {
         let hides = |filter: FilterType| request.filters.contains(&filter.into());
-        let watcher = Self {
-            id,
+        Self {
             range,
-            watch: Some(watch),
-            cancelled,
             shows_previous: request.prev_kv,
             hides_puts: hides(FilterType::Noput),
             hides_deletes: hides(FilterType::Nodelete),
             accepts_fragments: request.fragment,
             is_notified: request.progress_notify,
-            is_idle: false,
-            _room: room,
-        };
-        (watcher, canceller)
-    }
-
-    /// Whether its client still hears of it. If not, its id may be another one's already.
-    pub(super) fn is_live(&self) -> bool {
-        self.watch.is_some() && !self.cancelled.is_aborted()
-    }
-
-    /// Up to which revision its client has seen everything; `None` while there is more to show. A cancelled one holds nobody up.
-    pub(super) fn progress(&self) -> Option<Revision> {
-        self.watch.as_ref().filter(|_| self.is_live()).map_or(Some(Revision(u64::MAX)), Watch::progress)
+        }
     }
 
     /// What the client wants to see of these.
@@ -92,42 +56,84 @@ impl Watcher {
     }
 }
 
-impl Stream for Watcher {
-    type Item = (i64, Notice);
+/// The events of one or several watchers. It ends once its handle is dropped.
+pub(super) struct Feed {
+    id: FeedId,
+    wish: Wish,
+    watch: Arc<Mutex<Watch>>,
+    cancelled: Abortable<Pending<()>>,
+}
+
+/// Shows how far a [`Feed`] is, and ends it when dropped.
+pub(super) struct FeedHandle {
+    watch: Arc<Mutex<Watch>>,
+    canceller: AbortHandle,
+}
+
+/// What a feed reports.
+pub(super) enum Notice {
+    /// These answers, which still lack a header and ids, show all changes up to the revision.
+    Changes(Revision, Vec<Answer>),
+    /// The changes that it is to show next are gone, because the store was compacted up to this revision. Its watchers have to end.
+    Compacted(Revision),
+}
+
+/// Only the stream's own task locks it.
+fn lock(watch: &Mutex<Watch>) -> MutexGuard<'_, Watch> {
+    watch.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Feed {
+    pub(super) fn new(id: FeedId, wish: &Wish, watch: Watch) -> (Self, FeedHandle) {
+        let ((cancelled, canceller), watch) = (abortable(pending()), Arc::new(Mutex::new(watch)));
+        (Self { id, wish: wish.clone(), watch: watch.clone(), cancelled }, FeedHandle { watch, canceller })
+    }
+}
+
+impl FeedHandle {
+    /// Up to which revision the feed has shown everything; `None` while there is more to show.
+    pub(super) fn progress(&self) -> Option<Revision> {
+        lock(&self.watch).progress()
+    }
+}
+
+impl Drop for FeedHandle {
+    fn drop(&mut self) {
+        self.canceller.abort();
+    }
+}
+
+impl Stream for Feed {
+    type Item = (FeedId, Notice);
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        let Some(watch) = &mut this.watch else { return Poll::Ready(None) };
         if this.cancelled.poll_unpin(cx).is_ready() {
             return Poll::Ready(None);
         }
+        let mut watch = lock(&this.watch);
         let notice = match ready!(watch.poll_next(cx)) {
             Ok(changes) => {
                 // The store's revision, unless more changes wait: a client may go on behind what it heard last.
                 let revision = watch.progress().unwrap_or(changes.revision);
-                let events = this.shown(changes.events);
+                let events = this.wish.shown(changes.events);
                 if events.is_empty() {
                     // A long history of hidden events would hold up all others.
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                this.is_idle = false;
-                Notice::Changes(revision, packed(this.id, events, this.accepts_fragments))
+                Notice::Changes(revision, packed(events, this.wish.accepts_fragments))
             }
-            Err(refusal) => {
-                this.watch = None;
-                let Refusal::Compacted { compacted, .. } = refusal else { return Poll::Ready(None) };
-                Notice::Compacted(compacted)
-            }
+            Err(Refusal::Compacted { compacted, .. }) => Notice::Compacted(compacted),
+            Err(_) => return Poll::Ready(None),
         };
         Poll::Ready(Some((this.id, notice)))
     }
 }
 
 /// Puts events into answers of bounded size. Those of one revision stay together, unless the client accepts fragments.
-fn packed(watch_id: i64, events: Vec<Event>, accepts_fragments: bool) -> Vec<Answer> {
-    let fields = || WatchResponse { watch_id, ..WatchResponse::default() };
-    let mut last = Answer { fields: fields(), events: Vec::with_capacity(events.len()), events_bytes: 0 };
+fn packed(events: Vec<Event>, accepts_fragments: bool) -> Vec<Answer> {
+    let mut last = Answer { events: Vec::with_capacity(events.len()), ..Answer::default() };
     let mut answers = Vec::new();
     for event in events {
         let bytes = event_bytes(&event);
@@ -136,7 +142,7 @@ fn packed(watch_id: i64, events: Vec<Event>, accepts_fragments: bool) -> Vec<Ans
             let bytes_max = if continues { FRAGMENT_BYTES_MAX } else { ANSWER_BYTES };
             if last.events_bytes + bytes > bytes_max && (accepts_fragments || !continues) {
                 last.fields.fragment = continues;
-                answers.push(std::mem::replace(&mut last, fields().into()));
+                answers.push(std::mem::take(&mut last));
             }
         }
         last.events.push(event);
@@ -170,10 +176,10 @@ mod tests {
         let half = FRAGMENT_BYTES_MAX / 2;
         let events = || vec![event(2, 10), event(3, half), event(3, half), event(3, half), event(4, 10)];
         let whole = [(vec![2], false), (vec![3, 3, 3], false), (vec![4], false)];
-        assert_eq!(shape(packed(0, events(), false)), whole);
+        assert_eq!(shape(packed(events(), false)), whole);
         let parts = [(vec![2], false), (vec![3], true), (vec![3], true), (vec![3], false), (vec![4], false)];
-        assert_eq!(shape(packed(0, events(), true)), parts);
+        assert_eq!(shape(packed(events(), true)), parts);
         let small = vec![event(2, 10), event(2, 10), event(3, 10)];
-        assert_eq!(shape(packed(0, small, true)), [(vec![2, 2, 3], false)]);
+        assert_eq!(shape(packed(small, true)), [(vec![2, 2, 3], false)]);
     }
 }
