@@ -185,7 +185,7 @@ pub use node::{
     AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, CompactionPolicy, LocalNetwork,
     LocalTransport, MemoryLog, MemoryReader, NewCluster, NoStorage, NoTransport, NodeConfig, Options,
     ReadLevel, Removal, SessionAnswer, SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery,
-    Upgrade, change_engine, restore_backup,
+    Upgrade, change_engine, restore_backup, write_backup,
 };
 
 #[allow(deprecated, reason = "former names")]

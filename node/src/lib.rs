@@ -62,6 +62,7 @@ mod status;
 mod system_clock;
 
 pub use applier::{Applier, PointInTime};
+pub use backup::of_state::write_backup;
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use handle::Node;

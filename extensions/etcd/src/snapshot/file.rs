@@ -9,12 +9,18 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
+use consensus_api::ClusterName;
+use quorate::write_backup;
 use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
 use super::import::Imported;
-use super::{backup, cut_off, damaged};
+use super::{cut_off, damaged};
 
+/// How a backup of quorate begins.
+pub(super) const BACKUP_MAGIC: &[u8; 8] = b"QRMBACK\n";
+/// In place of the name of a cluster that the file does not have.
+const UNNAMED: &str = "(etcd)";
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
 /// How much is read at a time for the hash.
@@ -33,8 +39,8 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     let content_bytes = if has_hash { file_bytes - HASH_BYTES } else { file_bytes };
     let mut magic = Vec::new();
     file.rewind()?;
-    file.by_ref().take(backup::MAGIC.len() as u64).read_to_end(&mut magic)?;
-    if magic == backup::MAGIC {
+    file.by_ref().take(BACKUP_MAGIC.len() as u64).read_to_end(&mut magic)?;
+    if magic == BACKUP_MAGIC {
         if !has_hash || content_bytes == 0 {
             return Err(cut_off());
         }
@@ -52,7 +58,8 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
                     etcd had only in its log";
         notes.push(note.to_owned());
     }
-    backup::write(&state, cluster.as_deref(), out)?;
+    let cluster = cluster.as_deref().and_then(ClusterName::new).or_else(|| ClusterName::new(UNNAMED));
+    write_backup(cluster.ok_or(io::ErrorKind::InvalidInput)?, &state, out)?;
     Ok(notes)
 }
 

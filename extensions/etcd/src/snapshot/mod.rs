@@ -2,10 +2,9 @@
 //!
 //! ```text
 //! State ─► export ─► bolt::Writer ─► sending ─► `etcdctl snapshot save`
-//! file ─► bolt::Reader ─► import ─► State ─► backup ─► `quorate::restore_backup`
+//! file ─► bolt::Reader ─► import ─► State ─► `quorate::write_backup` ─► `quorate::restore_backup`
 //! ```
 
-mod backup;
 mod bolt;
 mod export;
 mod file;

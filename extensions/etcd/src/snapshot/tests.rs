@@ -208,7 +208,7 @@ fn a_refusal_names_its_cause() {
         (&flipped[..], "SHA-256"),
         (&file[..file.len() - 1], "ends early"),
         (&file[..file.len() - 512], "ends early"),
-        (&backup::MAGIC[..], "ends early"),
+        (&file::BACKUP_MAGIC[..], "ends early"),
         (&[][..], "no snapshot"),
         (&[1; 544][..], "no snapshot"),
         (&other[..], "no snapshot"),

@@ -1,0 +1,100 @@
+//! [`write_backup`]: a backup of a state that no cluster holds yet.
+
+use std::any::type_name;
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, Snapshot, StateMachine};
+use futures::FutureExt;
+use tokio::io::AsyncWrite;
+
+use crate::applier::sessions::{Limits, Sessions};
+use crate::backup::BackupInfo;
+use crate::backup::format::BackupWriter;
+use crate::cluster_version::ClusterVersion;
+use crate::snapshot_header::SnapshotHeader;
+
+/// Writes a backup of a state that no node holds, such as data that was imported from another system.
+/// [`restore_backup`](crate::restore_backup) begins a cluster with it, under another name than `cluster`.
+///
+/// The backup has no sessions and no time, so equal snapshots give equal backups. Programs that restore it need the machine's
+/// [version](StateMachine::machine_version). This blocks, and writes the snapshot twice: first to learn its length.
+///
+/// # Errors
+/// Those of `out` and of the snapshot.
+pub fn write_backup<S: StateMachine>(
+    cluster: ClusterName,
+    machine: &S,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let version = ClusterVersion::with_machine(machine.machine_version());
+    let write_state = |out: &mut dyn Write| {
+        SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
+        Sessions::new(Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
+        machine.snapshot_at(version.machine).write_to(out)
+    };
+    let mut counted = Counted(0);
+    write_state(&mut counted)?;
+    let info = BackupInfo {
+        cluster,
+        engine: "none".to_owned(),
+        service: type_name::<S>().to_owned(),
+        index: Index(1),
+        log_time: LogTime::ZERO,
+        taken_at: LogTime::ZERO,
+        // A restore replaces the members.
+        membership: Membership::of_voters([NodeId(1)]).map_err(io::Error::other)?,
+        version,
+        state_bytes: counted.0,
+        checksum: 0,
+    };
+    let mut writer = at_once(BackupWriter::begin(Blocking(out), &info, &S::Command::form()))?;
+    write_state(&mut writer)?;
+    at_once(writer.finish()).map(drop)
+}
+
+/// For writes to [`Blocking`], which is never pending.
+fn at_once<T>(writing: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    writing.now_or_never().unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))
+}
+
+struct Blocking<'a>(&'a mut dyn Write);
+
+impl AsyncWrite for Blocking<'_> {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(self.0.write_all(bytes).map(|()| bytes.len()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.0.flush())
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(cx)
+    }
+}
+
+impl Write for BackupWriter<Blocking<'_>> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        at_once(self.append(bytes)).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Counts what is written.
+struct Counted(u64);
+
+impl Write for Counted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
