@@ -154,7 +154,9 @@ impl Dialer {
             let left = (addresses.len() - tried) as u32;
             let share = deadline.saturating_duration_since(Instant::now()) / left;
             let wait_max = if addresses.len() == 1 { share } else { share.min(patience) };
-            match timeout(wait_max, self.call(*address)).await.unwrap_or(Err(CloseReason::Late { wait_max }))
+            match timeout(wait_max, self.call(name, *address))
+                .await
+                .unwrap_or(Err(CloseReason::Late { wait_max }))
             {
                 Ok((socket, handshake)) => return Ok((Arc::clone(name), socket, handshake)),
                 Err(error) => close_reason = close_reason.or(error),
@@ -163,10 +165,10 @@ impl Dialer {
         Err(close_reason)
     }
 
-    async fn call(&self, address: SocketAddr) -> Result<(Socket, Handshake), CloseReason> {
+    async fn call(&self, name: &str, address: SocketAddr) -> Result<(Socket, Handshake), CloseReason> {
         let stream = connect(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
-        let mut socket = security.call(stream, identity, self.peer).await?;
+        let mut socket = security.call(stream, identity, (self.peer, name)).await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security.secret.as_ref().map(|secret| secret.key(refused));
         let handshake = Handshake::call(&mut socket, &self.registry, (self.peer, self.purpose), key).await;

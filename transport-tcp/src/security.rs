@@ -53,11 +53,12 @@ impl Security {
         Ok(Some(nonce))
     }
 
+    /// Secures a connection to a peer, which was dialled at this address.
     pub(crate) async fn call(
         &self,
         stream: TcpStream,
         identity: &Identity,
-        peer: NodeId,
+        peer: (NodeId, &str),
     ) -> Result<Socket, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -93,10 +94,10 @@ impl Security {
         peer: NodeId,
     ) -> Result<(), Refusal> {
         #[cfg(feature = "tls")]
-        if self.tls.is_some() {
+        if let Some(own) = &self.tls {
             let me = identity.node;
             return match socket {
-                Socket::Tls(stream) => tls::check_peer(stream, &identity.cluster, me, peer),
+                Socket::Tls(stream) => tls::check_peer(own, stream, &identity.cluster, me, peer),
                 Socket::Plain(_) => Err(Refusal::Encryption {
                     problem: format!("node {me} demands TLS, and node {peer} called without"),
                 }),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consensus_api::{ClusterName, NodeId, TransportError};
+use consensus_api::{Address, ClusterName, NodeId, TransportError};
 use credentials::tls::{self, Certificate};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::client::verify_server_name;
@@ -43,6 +43,8 @@ const APPLICATION: &[u8] = b"quorate";
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Mutex<Shared>>,
+    /// Certificates name hosts instead of nodes.
+    names_hosts: bool,
 }
 
 #[derive(Debug)]
@@ -95,7 +97,15 @@ impl Tls {
     }
 
     fn new(files: Option<Files>, sides: Sides) -> Self {
-        Self { shared: Arc::new(Mutex::new(Shared { files, sides, name: None })) }
+        Self { shared: Arc::new(Mutex::new(Shared { files, sides, name: None })), names_hosts: false }
+    }
+
+    /// Takes certificates that name hosts instead of nodes, as those of web servers do. A node checks that a peer's certificate is for the
+    /// host name or IP address that it dialled, and admits every caller whose certificate the authorities have signed. Such a caller can
+    /// pose as any member: use an authority that signs only the members' certificates, or a shared secret as well.
+    #[must_use]
+    pub fn naming_hosts(self) -> Self {
+        Self { names_hosts: true, ..self }
     }
 
     /// Reads the files again. New connections use their content; existing ones are not affected.
@@ -134,6 +144,9 @@ impl Tls {
 
     /// Checks that the certificate is that of this node.
     pub(crate) fn attach(&self, cluster: &ClusterName, me: NodeId) -> Result<(), TransportError> {
+        if self.names_hosts {
+            return Ok(());
+        }
         let name = server_name(cluster, me).map_err(TransportError)?;
         let mut shared = self.shared();
         shared.sides.check_name(&name)?;
@@ -141,15 +154,16 @@ impl Tls {
         Ok(())
     }
 
-    /// Secures a dialled connection; the peer's certificate must be that of the node dialled.
+    /// Secures a dialled connection; the peer's certificate must be that of the node or the host dialled.
     pub(crate) async fn call(
         &self,
         stream: TcpStream,
         cluster: &ClusterName,
         me: NodeId,
-        peer: NodeId,
+        (peer, address): (NodeId, &str),
     ) -> Result<Box<TlsStream<TcpStream>>, CloseReason> {
-        let name = server_name(cluster, peer).map_err(|problem| Refusal::Encryption { problem })?;
+        let name = if self.names_hosts { host_name(address) } else { server_name(cluster, peer) };
+        let name = name.map_err(|problem| Refusal::Encryption { problem })?;
         let caller = Arc::clone(&self.shared().sides.caller);
         match TlsConnector::from(caller).connect(name, stream).await {
             Ok(stream) => {
@@ -188,8 +202,9 @@ fn uses_our_protocol(stream: &TlsStream<TcpStream>) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(APPLICATION)
 }
 
-/// Checks that the peer speaks our protocol and presented the certificate of this node.
+/// Checks that the peer speaks our protocol and presented the certificate of this node, if certificates name nodes.
 pub(crate) fn check_peer(
+    tls: &Tls,
     stream: &TlsStream<TcpStream>,
     cluster: &ClusterName,
     me: NodeId,
@@ -197,6 +212,9 @@ pub(crate) fn check_peer(
 ) -> Result<(), Refusal> {
     if !uses_our_protocol(stream) {
         return Err(Refusal::Application { peer });
+    }
+    if tls.names_hosts {
+        return Ok(());
     }
     let (_, connection) = stream.get_ref();
     let shown = connection.peer_certificates().and_then(<[_]>::first);
@@ -244,6 +262,12 @@ fn server_name(cluster: &ClusterName, node: NodeId) -> Result<ServerName<'static
             "the cluster's name {cluster:?} is not allowed in a certificate: with TLS, use letters, digits, hyphens and dots"
         )
     })
+}
+
+fn host_name(address: &str) -> Result<ServerName<'static>, String> {
+    let address = address.parse::<Address>().map_err(|error| error.to_string())?;
+    let name = address.ip().map_or_else(|| address.host().to_owned().try_into(), |ip| Ok(ip.into()));
+    name.map_err(|_| format!("no certificate can be for {address}; use a host name or an IP address"))
 }
 
 impl Files {

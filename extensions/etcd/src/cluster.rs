@@ -1,4 +1,4 @@
-//! The service Cluster: who takes part, and where.
+//! The service Cluster: the members and their addresses.
 
 use coordination::Done;
 use quorate::{Address, Error, Membership, NodeId, Reach, ReadLevel};
@@ -19,7 +19,7 @@ const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
 
 #[async_trait]
 impl Cluster for Member {
-    /// The new member takes part as a learner until it has caught up, and then gets its vote if it was to have one.
+    /// The new member is a learner until it has caught up, and then gets its vote if it was to have one.
     async fn member_add(
         &self,
         request: Request<MemberAddRequest>,
@@ -116,8 +116,8 @@ impl Cluster for Member {
 /// The address in a URL for other members, if it is one.
 pub(crate) fn dialled(url: &str) -> Option<Address> {
     let (scheme, address) = url.split_once("://")?;
-    let is_plain = scheme.eq_ignore_ascii_case("http");
-    Address::to_dial(address).ok().filter(|_| is_plain)
+    let is_known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
+    Address::to_dial(address).ok().filter(|_| is_known)
 }
 
 impl Member {

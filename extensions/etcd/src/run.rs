@@ -1,4 +1,4 @@
-//! Runs one member until it is told to stop.
+//! Runs one member until a signal stops it.
 
 use std::fmt::Display;
 use std::fs;
@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join;
-use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, Secret, StartError, Tcp};
+use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, Secret, StartError, Tcp, TransportError};
 use quorate_etcd::{Offer, Server, State, Tls};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,8 +16,10 @@ use tokio::time::sleep;
 
 use crate::flags::{EngineChoice, Origin, Settings};
 
-/// The pause before the others are told again who this member is, if that failed.
+/// The pause before this member announces itself again, if that failed.
 const INTRODUCED_AGAIN: Duration = Duration::from_millis(200);
+/// How often the certificates for other members are read again, so that renewed ones count.
+const RELOADED_EVERY: Duration = Duration::from_secs(10);
 /// The file that says how the member came into being.
 const ORIGIN: &str = "origin.json";
 
@@ -43,11 +45,16 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     let secret = peer_secret(&settings, peers.local_addr()).map_err(|error| sentence(&error))?;
     let transport = peers.with_peers(origin.id, &origin.members);
     let transport = secret.into_iter().fold(transport, Tcp::with_secret);
+    let peer_tls = peer_tls(&settings).map_err(|error| sentence(&error))?;
+    let transport = peer_tls.iter().fold(transport, Tcp::with_tls);
     let state = State::default();
     let watches = state.watches();
     let node = assemble(&settings, &origin, state, transport).map_err(|error| sentence(&error))?;
     let server =
         Server::with_config(node.clone(), watches, &settings.server).map_err(|error| sentence(&error))?;
+    if let Some(tls) = peer_tls {
+        tokio::spawn(node.supervise("the reloading of certificates", reload(tls)));
+    }
     settings.retention.into_iter().for_each(|retention| server.retain(retention));
 
     let serve = async {
@@ -90,14 +97,31 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// The secret of the members. Without one, whoever reaches their port can pose as a member, and needs neither a user nor a certificate.
+/// The certificates of the members, which name their hosts, as etcd's do.
+fn peer_tls(settings: &Settings) -> Result<Option<quorate::Tls>, TransportError> {
+    let Some(files) = &settings.peer_tls else { return Ok(None) };
+    Ok(Some(quorate::Tls::from_files(&files.certificate, &files.key, &files.authority)?.naming_hosts()))
+}
+
+async fn reload(tls: quorate::Tls) {
+    loop {
+        sleep(RELOADED_EVERY).await;
+        if let Err(error) = tls.reload() {
+            tracing::warn!(
+                "the certificates for members were not reloaded, so the earlier ones are used: {error}"
+            );
+        }
+    }
+}
+
+/// The secret of the members. Without one or TLS, any host that reaches their port can pose as a member, and needs neither a user nor a certificate.
 fn peer_secret(settings: &Settings, listens_at: SocketAddr) -> Result<Option<Secret>, String> {
     if let Some(file) = &settings.peer_secret {
         return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
     }
-    if !listens_at.ip().is_loopback() {
+    if settings.peer_tls.is_none() && !listens_at.ip().is_loopback() {
         let open = format!(
-            "whoever reaches {listens_at} can change all data: give --peer-secret-file to all members"
+            "any host that reaches {listens_at} can change all data: give --peer-secret-file or --peer-cert-file to all members"
         );
         if settings.tls.as_ref().is_some_and(|files| files.authority.is_some()) {
             return Err(format!("clients need a certificate, but {open}"));
@@ -112,13 +136,13 @@ async fn listen(address: &str) -> Result<TcpListener, String> {
     bound.map_err(|error| format!("cannot serve clients at {address}: {error}"))
 }
 
-/// Where to listen. A name may stand for several addresses; clients that are not told one try that of IPv4.
+/// Where to listen. A name may resolve to several addresses; clients that are given the name try that of IPv4.
 async fn place(address: &str) -> Result<SocketAddr, String> {
     let found = lookup_host(address).await.map_err(|error| format!("cannot find {address}: {error}"))?;
     found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{address} has no address"))
 }
 
-/// What the first start of this member was told. The flags about it count only then, as in etcd.
+/// What the flags of this member's first start said. The flags about it count only then, as in etcd.
 fn remembered(settings: &Settings) -> Result<Origin, String> {
     let (data, file) = (&settings.data, settings.data.join(ORIGIN));
     let problem = |error: &dyn Display| format!("{}: {error}", file.display());

@@ -9,7 +9,7 @@ use quorate_etcd::{Announcement, Offer, Retention, ServerConfig, member_id};
 
 use super::Flags;
 use super::duration::duration;
-use super::url::{address, is_encrypted, list, of_peers};
+use super::url::{address, is_encrypted, list};
 
 /// How often the members compare digests of their states. The store carries its digest along, so that costs an entry of each member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
@@ -32,6 +32,8 @@ pub struct Settings {
     pub peer_address: String,
     /// The file with the secret that they share.
     pub peer_secret: Option<PathBuf>,
+    /// Their certificates, if they encrypt.
+    pub peer_tls: Option<PeerTlsFiles>,
     pub origin: Origin,
     pub timing: NodeConfig,
     pub server: ServerConfig,
@@ -51,10 +53,19 @@ pub struct Port {
 pub struct TlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Who signs the certificates of clients, if they need one.
+    /// The authority that signs the certificates of clients, if they need one.
     pub authority: Option<PathBuf>,
     /// These certificates name users.
     pub names_users: bool,
+}
+
+/// The certificates of the port for members.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PeerTlsFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    /// The authority that signs the certificates of all members.
+    pub authority: PathBuf,
 }
 
 /// How a member came into being. Its first start decides; later ones find it in its folder.
@@ -95,14 +106,13 @@ impl Settings {
     pub fn of(flags: &Flags) -> Result<Self, String> {
         let name = flags.value("name").to_owned();
         let client_listeners = list("listen-client-urls", flags.value("listen-client-urls"))?;
-        let peer_listeners = of_peers("listen-peer-urls", flags.value("listen-peer-urls"))?;
+        let peer_listeners = list("listen-peer-urls", flags.value("listen-peer-urls"))?;
         let [peer_listener] = &peer_listeners[..] else {
             return Err("--listen-peer-urls: give one URL; http://0.0.0.0:2380 listens everywhere".to_owned());
         };
         let given = |flag| flags.given(flag);
         let flag = "initial-advertise-peer-urls";
-        let peer_urls =
-            given(flag).map_or_else(|| Ok(peer_listeners.clone()), |urls| of_peers(flag, urls))?;
+        let peer_urls = given(flag).map_or_else(|| Ok(peer_listeners.clone()), |urls| list(flag, urls))?;
         let flag = "advertise-client-urls";
         let client_urls =
             given(flag).map_or_else(|| Ok(client_listeners.clone()), |urls| list(flag, urls))?;
@@ -124,6 +134,7 @@ impl Settings {
             ports,
             peer_address: address(peer_listener).to_owned(),
             peer_secret: given("peer-secret-file").map(PathBuf::from),
+            peer_tls: peer_tls(flags, is_encrypted(peer_listener))?,
             origin: origin(flags, &name, &peer_urls)?,
             server: server(flags, &timing)?,
             timing,
@@ -168,7 +179,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
         let Some((listed, url)) = part.split_once('=') else {
             return Err(format!("--initial-cluster: {part:?} has no name; write NAME=http://HOST:PORT"));
         };
-        let (listed, urls) = (listed.trim(), of_peers("initial-cluster", url)?);
+        let (listed, urls) = (listed.trim(), list("initial-cluster", url)?);
         match members.iter_mut().find(|(known, _)| known == listed) {
             Some((_, known)) => known.extend(urls),
             None => members.push((listed.to_owned(), urls)),
@@ -262,4 +273,18 @@ fn tls(flags: &Flags, is_needed: bool) -> Result<Option<TlsFiles>, String> {
         );
     }
     Ok(Some(TlsFiles { certificate, key, authority, names_users: flags.is_on("client-cert-auth") }))
+}
+
+fn peer_tls(flags: &Flags, is_needed: bool) -> Result<Option<PeerTlsFiles>, String> {
+    let files = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
+    match (files.map(|flag| flags.given(flag).map(PathBuf::from)), is_needed) {
+        ([Some(certificate), Some(key), Some(authority)], true) => {
+            Ok(Some(PeerTlsFiles { certificate, key, authority }))
+        }
+        ([None, None, None], false) => Ok(None),
+        (_, true) => Err(format!("an https:// URL in --listen-peer-urls needs --{}", files.join(", --"))),
+        (_, false) => {
+            Err("a certificate for members is given; write https:// in --listen-peer-urls".to_owned())
+        }
+    }
 }

@@ -43,9 +43,10 @@ const fn refused_switch(name: &'static str, remedy: &'static str) -> Entry {
 }
 
 const NO_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
-const NO_PEER_TLS: &str =
-    "members don't encrypt what they tell each other; leave it out, and give --peer-secret-file";
-const TLS_1_3: &str = "clients speak TLS 1.3";
+const EVERY_PEER: &str =
+    "every certificate that --peer-trusted-ca-file signed is admitted; give --peer-secret-file as well";
+const ONE_PEER_CERTIFICATE: &str = "give --peer-cert-file a certificate that is valid for server and client";
+const TLS_1_3: &str = "clients and members speak TLS 1.3";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
 const ALWAYS: &str = "it is always so";
 const STANDARD_ERROR: &str = "lines go to standard error";
@@ -62,6 +63,13 @@ pub(super) const TABLE: &[Entry] = &[
     used("listen-peer-urls", "http://localhost:2380", "where it accepts the other members"),
     used("initial-advertise-peer-urls", "", "where the others reach it; as --listen-peer-urls unless given"),
     used("peer-secret-file", "", "a secret that all members have; no other machine can pose as one"),
+    used(
+        "peer-cert-file",
+        "",
+        "the certificate for other members, for the host of its URL; read again every 10 s",
+    ),
+    used("peer-key-file", "", "its private key"),
+    used("peer-trusted-ca-file", "", "the authority that signs the certificates of all members"),
     used("initial-cluster", "", "all first members, as NAME=URL,NAME=URL; itself alone unless given"),
     used(
         "initial-cluster-state",
@@ -73,7 +81,7 @@ pub(super) const TABLE: &[Entry] = &[
     used(
         "election-timeout",
         "1000",
-        "milliseconds without one after which another member stands for election",
+        "milliseconds without one after which another member starts an election",
     ),
     used("auto-compaction-retention", "0", "how much history is kept, such as 30m; all of it with 0"),
     used(
@@ -167,24 +175,24 @@ pub(super) const TABLE: &[Entry] = &[
         "revoked certificates are not looked up; sign new ones with another authority",
     ),
     refused("client-cert-allowed-hostname", "every certificate that --trusted-ca-file signed is admitted"),
-    refused("peer-cert-file", NO_PEER_TLS),
-    refused("peer-key-file", NO_PEER_TLS),
-    refused("peer-trusted-ca-file", NO_PEER_TLS),
-    refused("peer-crl-file", NO_PEER_TLS),
-    refused("peer-cert-allowed-cn", NO_PEER_TLS),
-    refused("peer-cert-allowed-hostname", NO_PEER_TLS),
-    refused("peer-client-cert-file", NO_PEER_TLS),
-    refused("peer-client-key-file", NO_PEER_TLS),
-    idle_switch("peer-skip-client-san-verification", "members show each other no certificates"),
+    refused("peer-crl-file", EVERY_PEER),
+    refused("peer-cert-allowed-cn", EVERY_PEER),
+    refused("peer-cert-allowed-hostname", EVERY_PEER),
+    refused("peer-client-cert-file", ONE_PEER_CERTIFICATE),
+    refused("peer-client-key-file", ONE_PEER_CERTIFICATE),
+    idle_switch("peer-skip-client-san-verification", ALWAYS),
     idle("client-cert-file", "the server is no client of its own"),
     idle("client-key-file", "the server is no client of its own"),
     idle("self-signed-cert-validity", "it makes no certificates"),
     idle("cipher-suites", TLS_1_3),
     idle("tls-min-version", TLS_1_3),
     idle("tls-max-version", TLS_1_3),
-    refused_switch("peer-client-cert-auth", NO_PEER_TLS),
+    idle_switch("peer-client-cert-auth", "with https:// it is always so"),
     refused_switch("auto-tls", "make a certificate, and give --cert-file and --key-file"),
-    refused_switch("peer-auto-tls", NO_PEER_TLS),
+    refused_switch(
+        "peer-auto-tls",
+        "make certificates, and give --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",
+    ),
     refused_switch("socket-reuse-port", "two members can't share a port"),
     refused_switch("enable-v2", NO_VERSION_2),
     refused("enable-v2v3", NO_VERSION_2),

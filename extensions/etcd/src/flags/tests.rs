@@ -76,7 +76,11 @@ fn a_refusal_names_the_flag_and_the_remedy() {
         (&["--name"], "--name needs a value: --name=VALUE"),
         (&["--engine=zab"], "--engine=zab: write raft, multi-paxos or paxos"),
         (&["--listen-client-urls=https://a:1"], "an https:// URL needs --cert-file and --key-file"),
-        (&["--listen-peer-urls=https://a:1"], "--listen-peer-urls: https://a:1: members don't encrypt"),
+        (
+            &["--listen-peer-urls=https://a:1"],
+            "needs --peer-cert-file, --peer-key-file, --peer-trusted-ca-file",
+        ),
+        (&["--peer-cert-file=peer.crt"], "write https:// in --listen-peer-urls"),
         (&["--listen-client-urls=http://a"], "--listen-client-urls: \"a\" is no address"),
         (&["--listen-peer-urls=http://a:1,http://b:1"], "--listen-peer-urls: give one URL"),
         (

@@ -16,20 +16,6 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
     Ok(urls)
 }
 
-/// The same for other members, which are not encrypted.
-///
-/// # Errors
-/// As [`list`].
-pub(super) fn of_peers(flag: &str, text: &str) -> Result<Vec<String>, String> {
-    let urls = list(flag, text)?;
-    match urls.iter().find(|url| is_encrypted(url)) {
-        None => Ok(urls),
-        Some(url) => {
-            Err(format!("--{flag}: {url}: members don't encrypt what they tell each other; write http://"))
-        }
-    }
-}
-
 /// The form that all members use: they compute each other's ids from it.
 fn normal(url: &str) -> Result<String, String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));

@@ -12,6 +12,7 @@ use quorate_etcd::wire::{
     MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse, WatchCreateRequest,
     WatchRequest,
 };
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tonic::Code;
 
 use processes::Cluster;
@@ -65,12 +66,45 @@ async fn a_member_with_another_secret_is_kept_out() {
     let mut cluster = Cluster::start("raft").await;
     cluster.kill(3);
     cluster.secret = "what a stranger guesses that the secret is";
+    assert_the_third_is_kept_out(&mut cluster).await;
+}
+
+async fn assert_the_third_is_kept_out(cluster: &mut Cluster) {
     cluster.spawn(3, "new");
     cluster.value(1, "none".to_owned()).await;
     for _ in 0..20 {
         assert!(cluster.metrics(3).await.contains("\netcd_server_has_leader 0\n"));
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
+    cluster.kill(3);
+}
+
+#[tokio::test]
+async fn members_encrypt_with_certificates_of_their_hosts_and_admit_no_others() {
+    let authority = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    };
+    let (ours, foreign) = (authority("ours"), authority("foreign"));
+    let issued = |authority: &CertifiedIssuer<'_, KeyPair>, host: &str| {
+        let key = KeyPair::generate().unwrap();
+        let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, authority);
+        Some([ours.pem(), certificate.unwrap().pem(), key.serialize_pem()])
+    };
+    let mut cluster = Cluster::before_its_start("raft");
+    cluster.certificates = issued(&ours, "127.0.0.1");
+    (1..=3).for_each(|id| cluster.spawn(id, "new"));
+    cluster.put(3, "key".to_owned()).await;
+    cluster.kill(3);
+    for unfit in [issued(&foreign, "127.0.0.1"), issued(&ours, "elsewhere.example")] {
+        cluster.certificates = unfit;
+        assert_the_third_is_kept_out(&mut cluster).await;
+    }
+    cluster.certificates = issued(&ours, "127.0.0.1");
+    cluster.spawn(3, "new");
+    assert!(cluster.value(3, "key".to_owned()).await.is_some());
 }
 
 #[tokio::test]

@@ -36,6 +36,8 @@ pub(crate) struct Cluster {
     pub(crate) token: Option<String>,
     /// What the members that are started next share.
     pub(crate) secret: &'static str,
+    /// If they encrypt: the authority that they trust, their certificate and its key.
+    pub(crate) certificates: Option<[String; 3]>,
     /// Their `--initial-cluster-token`.
     pub(crate) name: &'static str,
 }
@@ -61,6 +63,7 @@ impl Cluster {
             members: HashMap::new(),
             token: None,
             secret: "a secret that all members of the test share",
+            certificates: None,
             name: "etcd-cluster",
         }
     }
@@ -70,7 +73,8 @@ impl Cluster {
     }
 
     pub(crate) fn peer_url(&self, id: usize) -> String {
-        format!("http://127.0.0.1:{}", self.peer_ports[id - 1])
+        let scheme = if self.certificates.is_some() { "https" } else { "http" };
+        format!("{scheme}://127.0.0.1:{}", self.peer_ports[id - 1])
     }
 
     pub(crate) fn spawn(&mut self, id: usize, state: &str) {
@@ -99,6 +103,12 @@ impl Cluster {
         let secret = self.folder.path().join(format!("n{id}.secret"));
         std::fs::write(&secret, self.secret).unwrap();
         command.arg("--peer-secret-file").arg(secret);
+        let flags = ["peer-trusted-ca-file", "peer-cert-file", "peer-key-file"];
+        for (flag, content) in flags.iter().zip(self.certificates.iter().flatten()) {
+            let file = self.folder.path().join(format!("n{id}.{flag}"));
+            std::fs::write(&file, content).unwrap();
+            command.arg(format!("--{flag}")).arg(file).arg("--peer-client-cert-auth=true");
+        }
         command.stdin(Stdio::null())
     }
 
