@@ -37,8 +37,8 @@ if [ $measures = yes ]; then
     cd ..
 fi
 
-# cells FILE TABLE COLUMN ROW...: of the table whose head holds TABLE, that column of each row that begins with ROW (what
-# stands in its cells, joined by |).
+# cells FILE TABLE COLUMN ROW...: of the table whose head holds TABLE, that column of each row that begins with ROW (the
+# contents of its cells, joined by |).
 cells() {
     local file=$folder/$1.txt table=$2 column=$3 row found
     shift 3

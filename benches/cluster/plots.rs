@@ -29,7 +29,7 @@ enum Scale {
 }
 
 impl Scale {
-    /// Where a value stands on its axis.
+    /// The position of a value on its axis.
     fn place(self, value: f64) -> f64 {
         match self {
             Self::Linear => value,
@@ -168,7 +168,7 @@ impl Plots {
 }
 
 const SIZE: (u32, u32) = (720, 380);
-/// Beside the lines stand their names.
+/// Each line has its name beside it.
 const NAMES_WIDTH: u32 = 130;
 const NAME_HEIGHT: i32 = 17;
 /// Told apart by those who see few colours, too.

@@ -1,4 +1,4 @@
-//! The byte form of an entry, shared by disk and wire: made once, and checked by whoever reads it.
+//! The byte form of an entry, shared by disk and wire: made once, and checked by each reader.
 
 use bytes::{Bytes, BytesMut};
 use divan::Bencher;

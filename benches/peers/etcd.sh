@@ -2,13 +2,13 @@
 # Measures three members of Debian's etcd, and three of examples/kv, side by side on this machine: one disk, both synced,
 # each over its own protocol; and beside them a single redis-server that neither syncs nor replicates, as what a server can do
 # here at best. `etcd.sh --rounds 5 --seconds 2` prints the table. Needs root once, to install etcd-server and redis-server.
-# PROFILE=dev builds quickly, for whoever only wants to see that it runs.
+# PROFILE=dev builds quickly, only to see that it runs.
 set -euo pipefail
 cd "$(dirname "$0")"
 
 if ! command -v etcd >/dev/null || ! command -v redis-server >/dev/null; then
     apt-get update -q && apt-get install -q -y --no-install-recommends etcd-server redis-server
-    # The packages start servers of their own; they must not take part.
+    # The packages start servers of their own; they must not be measured.
     if command -v systemctl >/dev/null; then systemctl stop etcd redis-server 2>/dev/null || true; fi
 fi >&2
 profile=${PROFILE:-release}

@@ -50,7 +50,7 @@ pub struct Outcome {
     pub latency: Latency,
 }
 
-/// Where a run stands: clients warm up, then what they are answered counts, then they end.
+/// The phase of a run: clients warm up, then what they are answered counts, then they end.
 const WARMS_UP: u8 = 0;
 const COUNTS: u8 = 1;
 const IS_OVER: u8 = 2;

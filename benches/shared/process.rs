@@ -88,7 +88,7 @@ pub fn peers<'a>(told: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> {
     told.iter().map(peer).collect()
 }
 
-/// The number that is told behind `name` on the command line.
+/// The number behind `name` on the command line.
 pub fn number(name: &str, default: u64) -> Result<u64, Failure> {
     env::args().skip_while(|argument| argument != name).nth(1).map_or(Ok(default), |value| Ok(value.parse()?))
 }

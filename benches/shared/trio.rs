@@ -32,7 +32,7 @@ struct Member<E: Engine> {
 
 /// What is on its way, oldest first.
 struct Mail<M> {
-    /// Who says what.
+    /// A message with its sender.
     letters: VecDeque<(NodeId, Vec<Outgoing<M>>)>,
     /// The entries that go with it, in the same order.
     blocks: VecDeque<Block>,
@@ -62,11 +62,11 @@ impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
     /// Three nodes, one of which leads, and which will be handed this command.
     pub fn start(command: &Bytes) -> Result<Self, Failure> {
         let now = Time(1_000_000_000);
-        let founders = Membership::of_voters((1..=3).map(NodeId))?;
+        let initial_members = Membership::of_voters((1..=3).map(NodeId))?;
         let member = |id: u64| {
             let setup = Setup {
                 node: NodeId(id),
-                founders: founders.clone(),
+                founders: initial_members.clone(),
                 now,
                 seed: id,
                 timing: Timing::default(),
@@ -154,7 +154,7 @@ impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
     /// never used before.
     pub fn compact(&mut self) {
         for member in &mut self.members {
-            // Whoever has applied nothing yet keeps all.
+            // A node that has applied nothing yet keeps all.
             let kept = member.applied.max(member.first);
             member.log.drain(..member.place(kept));
             member.first = kept;
@@ -231,7 +231,7 @@ impl<E: Engine> Member<E> {
         }
     }
 
-    /// Where the entry with this index stands.
+    /// The position of the entry with this index.
     fn place(&self, index: Index) -> usize {
         (index.0 - self.first.0) as usize
     }

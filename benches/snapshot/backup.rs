@@ -40,7 +40,7 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
         let plain = || Courier::new(files.clone(), plan.state.bytes(), None).pack(Duration::ZERO);
         let backup = || back_up(&address, &files.join("backup"));
         let mut works: [(&str, &dyn Fn() -> _); 2] = [("a plain file", &plain), ("a backup", &backup)];
-        // Whoever goes second may find the disk busy with what is left of the first: they take turns.
+        // The second measurement may find the disk busy with what is left of the first: they take turns.
         works.rotate_left(round as usize % 2);
         beside(leader, plan, "nothing", &|| Ok(()))?;
         works.into_iter().try_for_each(|(name, work)| beside(leader, plan, name, work))?;

@@ -23,13 +23,13 @@ const WARM_UP: Duration = Duration::from_millis(200);
 /// What a write that failed counts as having taken.
 const FAILED: Duration = Duration::from_secs(60);
 
-/// Clients that write until they are told to end.
+/// Clients that write until the benchmark ends them.
 pub(crate) struct Load {
     writer: JoinHandle<()>,
     told: Arc<Told>,
 }
 
-/// What the clients are told, and tell.
+/// What the clients share with the benchmark.
 struct Told {
     ends: AtomicBool,
     written: AtomicU64,
@@ -40,7 +40,7 @@ struct Latency {
     whole: Histogram<u64>,
     lap: Histogram<u64>,
     /// The longest time between two ticks. The clients share the only thread of the runtime with the node's own task, so they notice
-    /// whenever that stands still.
+    /// whenever that stalls.
     standstill: Duration,
 }
 

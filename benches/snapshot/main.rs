@@ -93,7 +93,7 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
     let (mut ratios, mut sender_most, mut receiver_most) = (Vec::new(), 0_i64, 0_i64);
     for round in 0..plan.rounds {
         let rest = cluster.rest()?;
-        // Whoever goes second may find the disk busy with what is left of the first: they take turns.
+        // The second measurement may find the disk busy with what is left of the first: they take turns.
         let (moving, transfer) = if round % 2 == 0 {
             let transfer = cluster.welcome(4 + round)?;
             (cluster.beside()?, transfer)

@@ -73,7 +73,7 @@ impl ClientListener {
         if access.is_open_to(Permission::Write) && !address.ip().to_canonical().is_loopback() {
             tracing::warn!(
                 node = node.id().0,
-                "clients need neither secret nor certificate at {address}: whoever reaches it can write; set one with `ClientAccess`"
+                "clients need neither secret nor certificate at {address}: any host that reaches it can write; set one with `ClientAccess`"
             );
         }
         let shared = Arc::new(Shared {
@@ -302,7 +302,7 @@ fn count_in_session(
 const UNCOUNTED_BYTES_MAX: usize = 256;
 const NOT_READ: &str = "there was no room for its answer, because clients have not read earlier ones";
 
-/// The answer as a frame, if there is room for it. Otherwise it is dropped, and the client is told to retry.
+/// The answer as a frame, if there is room for it. Otherwise it is dropped, and the client gets an error and retries.
 fn outgoing(
     number: u64,
     only_reads: bool,

@@ -70,7 +70,7 @@ impl Cluster {
 
     /// The first two members take large values, and the cluster holds at most so much meanwhile.
     async fn write_within(&self, what: &str, may_bytes: usize) {
-        // Whoever kept all that the slow member lacks would hold more than the whole cluster may.
+        // A node that kept all that the slow member lacks would hold more than the whole cluster may.
         let written_bytes = may_bytes + 8 * MIB;
         let before = held_bytes();
         let most = most_held(async {

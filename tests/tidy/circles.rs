@@ -7,9 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::assert_none;
 use crate::tree::{Source, block_len, files};
 
-/// Crates whose folders still have a circle.
-const EXEMPT: [&str; 2] = ["extensions/coordination/", "extensions/etcd/"];
-
 /// The folder of a crate, then the names of modules.
 type Module<'a> = Vec<&'a str>;
 
@@ -89,9 +86,7 @@ fn circles(sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn no_folder_has_a_circle_of_imports_with_another() {
-    let mut sources = files("rs");
-    sources.retain(|source| !EXEMPT.iter().any(|package| source.path.starts_with(package)));
-    assert_none(circles(&sources));
+    assert_none(circles(&files("rs")));
 }
 
 #[test]

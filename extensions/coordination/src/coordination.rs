@@ -141,7 +141,7 @@ impl Coordination {
         Lease::take(self.clone(), ttl).await
     }
 
-    /// Waits until nobody else holds this lock. Who asked first has it first. Dropping the future gives the place in the queue up.
+    /// Waits until no other client holds this lock. Clients get it in the order of their requests. Dropping the future gives the place in the queue up.
     ///
     /// The lock lasts 10 s without its holder; [`Lease::lock`] takes a lease of your own.
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {

@@ -23,7 +23,7 @@ use crate::{
 
 /// How many renewals are asked for while a lease lasts.
 pub(crate) const RENEWALS: u32 = 3;
-/// The clock of timers may stand still while the machine sleeps, so a longer wait is parted.
+/// The clock of timers may pause while the machine sleeps, so a longer wait is parted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A lease that is renewed in the background until the last clone is dropped. See [`Coordination::lease`].

@@ -38,9 +38,11 @@
 
 mod command;
 mod condition;
+mod contents;
 mod coordination;
 mod error;
 mod event;
+mod history;
 mod key_range;
 mod key_value;
 mod lease;
@@ -62,6 +64,7 @@ mod watch;
 
 pub use command::{Answer, Command, Done};
 pub use condition::{Condition, Property, Relation};
+pub use contents::Contents;
 pub use coordination::Coordination;
 pub use error::Error;
 pub use event::Event;
@@ -74,7 +77,6 @@ pub use observer::Observer;
 pub use range_query::{Detail, Direction, OrderBy, RangeAnswer, RangeQuery, Selection};
 pub use refusal::Refusal;
 pub use revision::Revision;
-pub use store::contents::Contents;
 pub use store::export::Export;
 pub use store::import::Import;
 pub use store::leases::LeaseClock;

@@ -147,7 +147,7 @@ async fn until_deleted(
     }
 }
 
-/// What stands for a place in the queue.
+/// What represents a place in the queue.
 struct Entry {
     key: Bytes,
     value: Bytes,

@@ -76,7 +76,7 @@ impl DiscoveryConfig {
         let (endpoint, address) = addresses::reached_at(local, self.advertised.as_deref(), &seeds).await?;
         if self.secret.is_none() && !(endpoint.ip().is_loopback() && local.ip().is_loopback()) {
             tracing::warn!(
-                "discovery at {address} has no secret: whoever reaches it can join the cluster; set one, the same on each machine"
+                "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
         let (file, state) = open(folder.as_ref().to_owned()).await?;
@@ -158,7 +158,7 @@ impl Discovery {
     }
 
     /// Removes this machine's node from the members, and tells the other machines, so that they do not suspect it once its process has
-    /// ended. A machine that stands by gets its vote. If the machine is started again, it joins as a learner.
+    /// ended. A standby machine gets its vote. If the machine is started again, it joins as a learner.
     ///
     /// # Errors
     /// As for [`Node::remove`]. The machine has not left then.

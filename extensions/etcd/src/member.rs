@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
 use crate::accounts::{Accounts, Caller};
-use crate::auth::Passwords;
+use crate::config::ServerConfig;
+use crate::passwords::Passwords;
 use crate::queue::{Contender, Contenders};
-use crate::server::ServerConfig;
 use crate::standing::{self, Standing};
 use crate::state::{Command, Feeds, State};
 use crate::status;

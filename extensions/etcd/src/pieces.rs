@@ -10,7 +10,7 @@ use tonic::codec::BufferSettings;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-use crate::server::MESSAGE_BYTES_MAX;
+use crate::status::MESSAGE_BYTES_MAX;
 
 /// After so many bytes the next piece begins.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;

@@ -100,7 +100,7 @@ impl Drop for Place {
         if created <= served {
             return;
         }
-        // Whoever joined may not be permitted to leave any more.
+        // The caller that joined may not be permitted to leave any more.
         let (member, key) = (self.member.on_behalf_of(Caller::Server), self.key.clone());
         let leave = Transaction::new().when(created_at(&key, created)).then(Delete::new(key.clone()));
         // Proposed before the next request for this key can begin, and so carried out before it.

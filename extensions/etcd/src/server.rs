@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{OptionError, options};
+use consensus_api::OptionError;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -25,13 +25,14 @@ use tonic::{Code, Status};
 
 use crate::accounts::Caller;
 use crate::compaction::{Retention, compact};
+use crate::config::ServerConfig;
 use crate::http;
 use crate::kv::list;
 use crate::member::Member;
 use crate::outbox::Outbox;
 use crate::standing::{has_leader, stopped};
 use crate::state::{Announcement, Feeds, State};
-use crate::status::{NEEDS_LEADER, REQUEST_BYTES_MAX, no_leader};
+use crate::status::{MESSAGE_BYTES_MAX, NEEDS_LEADER, no_leader};
 use crate::tally::code_of;
 use crate::timekeeping::{keep_time_of_leases, keep_time_of_tokens};
 use crate::tls::Tls;
@@ -45,8 +46,6 @@ use crate::wire::maintenance_server::MaintenanceServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
-/// The largest message that is read: what fits into a request, and some room around it.
-pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 /// The pause after a client could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A client that is silent for so long is asked whether it is there, and has so long to answer.
@@ -65,21 +64,6 @@ const TOKEN: &str = "token";
 pub struct Server {
     member: Member,
     connections_max: usize,
-}
-
-options! {
-    /// Options of a [`Server`].
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct ServerConfig {
-        /// The node's `election_timeout_min`. After three times as long without a leader, the watches of clients that need one end.
-        election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
-        /// How long a client stays logged in.
-        token_lifetime: Duration = [1 days] in [1 s ..= 1_000_000 days],
-        /// How hard passwords are to guess from their hashes: each step takes twice as long.
-        bcrypt_cost: u32 = [10] in [4 ..= 31],
-        /// Connections of one port; further clients wait until one ends. Each takes a file, and the log needs some, too.
-        connections_max: usize = [65_536] in [1 ..],
-    }
 }
 
 /// What a port offers.

@@ -18,6 +18,8 @@ const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// The largest request that changes something, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
+/// The largest message that is read: what fits into a request, and some room around it.
+pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
 /// Why a command changed nothing.
 pub(crate) fn of_answer(refusal: &state::Refusal) -> Status {

@@ -25,7 +25,7 @@ pub struct Tls {
 struct Shared {
     certificate: PathBuf,
     key: PathBuf,
-    /// Who signs the certificates of clients. Without, clients need none.
+    /// The authority that signs the certificates of clients. Without, clients need none.
     authority: Option<PathBuf>,
     /// What was in the files when they could be read last.
     config: Mutex<Arc<ServerConfig>>,

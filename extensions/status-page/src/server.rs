@@ -53,7 +53,7 @@ impl StatusPage {
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
             tracing::warn!(
                 node = subject.status().node.0,
-                "the status page at {address} needs no password: whoever reaches it can read it; set one with `StatusPageConfig::password`"
+                "the status page at {address} needs no password: any host that reaches it can read it; set one with `StatusPageConfig::password`"
             );
         }
         let responder = Arc::new(Responder::new(subject.clone(), config));

@@ -13,7 +13,7 @@ use crate::disk::frees_in_place;
 /// So much is freed between two syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
-/// A claim on the blocks of a file. Whoever drops the last one frees them, if the file has no name left. So neither a reader of the
+/// A claim on the blocks of a file. Dropping the last one frees them, if the file has no name left. So neither a reader of the
 /// snapshot nor an operator's hard link to it loses anything.
 pub(super) struct Blocks(File);
 

@@ -67,7 +67,7 @@ impl Place {
         }
     }
 
-    /// How many commands a log keeps, whoever's. On one thread nobody falls behind, and more would only push each other out of
+    /// How many commands each system's log keeps. On one thread no follower falls behind, and more would only push each other out of
     /// the processor's cache; on several, a follower may have to catch up.
     fn log_entries_max(self) -> usize {
         match self {

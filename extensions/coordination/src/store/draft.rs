@@ -1,11 +1,11 @@
 //! [`Draft`]: carries out the changes of one request, which become one revision.
 
+use crate::contents::Contents;
 use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
 use crate::mutation::mutated;
-use crate::store::contents::Contents;
 use crate::store::leases::Leases;
 use crate::store::plan::Plan;
 use crate::transaction::steps::{Branches, Step, steps};

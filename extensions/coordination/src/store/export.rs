@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::contents::Contents;
 use crate::event::Event;
+use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
-use crate::store::contents::Contents;
-use crate::store::history::History;
 
 /// The changes that give some [`Contents`], in the order of their revisions: the last put of each key from before the compaction, without
 /// its predecessor, and then every change since. An [`Import`](crate::Import) takes them back. Cloning is cheap.

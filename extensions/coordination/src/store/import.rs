@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::Failure;
 
+use crate::contents::Contents;
 use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
 use crate::revision::Revision;
 use crate::store::Store;
-use crate::store::contents::Contents;
 use crate::store::leases::{TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 
 /// Builds a [`Store`] from changes in the order of their revisions, such as those of an [`Export`](crate::Export). The same calls give the

@@ -1,9 +1,7 @@
 //! [`Store`]: the replicated state.
 
-pub(crate) mod contents;
 mod draft;
 pub(crate) mod export;
-pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod leases;
 mod plan;
@@ -16,9 +14,9 @@ use std::io::Read;
 use consensus_api::{ApplyContext, Failure, StateMachine};
 
 use crate::command::{Answer, Command, Done};
+use crate::contents::Contents;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
-use crate::store::contents::Contents;
 use crate::store::draft::Draft;
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::Plan;
@@ -119,7 +117,7 @@ impl Store {
                 let draft = Draft::new(&mut self.contents, &mut self.leases);
                 Ok(Done::Transaction(draft.transact(&transaction, plan)))
             }
-            // Who asked cannot have known the revisions of leases that end just now.
+            // The client cannot have known the revisions of leases that end just now.
             Command::Compact(revision) if revision > asked => {
                 Err(Refusal::Future { asked: revision, newest: asked })
             }

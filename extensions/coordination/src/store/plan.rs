@@ -6,12 +6,12 @@ use std::ops::ControlFlow::{Break, Continue};
 use bytes::Bytes;
 
 use crate::condition::Condition;
+use crate::contents::Contents;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::range_query::Detail;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::store::contents::Contents;
 use crate::store::leases::Leases;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Put, PutLease, Transaction};

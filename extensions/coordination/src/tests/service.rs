@@ -252,7 +252,7 @@ impl Workload for Service {
                 (revision_of(done), if has_changed(done) { call.known.next() } else { call.known })
             }
         };
-        self.findings.require(REAL_TIME, revision >= least, || format!("{call:?} stands at {revision}"));
+        self.findings.require(REAL_TIME, revision >= least, || format!("{call:?} is at {revision}"));
         self.known = self.known.max(revision);
     }
 

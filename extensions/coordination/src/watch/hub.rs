@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::task::AtomicWaker;
 
+use crate::contents::Contents;
 use crate::event::Event;
+use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::revision::Revision;
-use crate::store::contents::Contents;
-use crate::store::history::History;
 use crate::watch::interests::{Interests, WatchId};
 
 /// Changes of one revision.

@@ -9,12 +9,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use crate::contents::Contents;
 use crate::event::Event;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::store::contents::Contents;
 use crate::watch::hub::{Changed, Hub, Inbox, lock};
 use crate::watch::interests::WatchId;
 

@@ -81,7 +81,7 @@ impl Accounts {
             }
             AccountChange::SetPassword { name, password } => {
                 let user = self.user(&name)?;
-                // Who had none goes on without one.
+                // A user that had none continues without one.
                 user.password = user.password.is_some().then_some(password);
                 user.since = next;
             }

@@ -57,7 +57,7 @@ impl Accounts {
         permit(self.asking(caller)?.is_none_or(|user| user.reads.cover(range)))
     }
 
-    /// Who may read all keys of a lease may see them.
+    /// A caller that may read all keys of a lease may see them.
     pub(crate) fn check_leases(
         &self,
         caller: &Caller,
@@ -121,7 +121,7 @@ impl User {
         transaction.touches().all(|touch| match touch {
             Touch::Read(range) => self.reads.cover(&range),
             Touch::Write(range) => self.writes.cover(&range),
-            // Who cannot end a lease gives it no keys either.
+            // A caller that cannot end a lease gives it no keys either.
             Touch::Attach(lease) => self.may_end(lease, store),
             _ => false,
         })

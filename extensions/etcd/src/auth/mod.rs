@@ -1,6 +1,5 @@
 //! The service Auth: users, their roles, and what these permit.
 
-mod password;
 mod token;
 
 use std::sync::Arc;
@@ -29,7 +28,6 @@ use crate::wire::{
     Permission, ResponseHeader,
 };
 
-pub(crate) use password::Passwords;
 use token::{Claims, Token};
 
 /// Answers with the header of a change.

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use imbl::OrdMap;
 
 use crate::event::Event;
+use crate::history::History;
 use crate::key_range::{End, KeyRange};
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
 use crate::range_query::{Detail, RangeAnswer, RangeQuery, Selection};
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::store::history::History;
 
 /// The keys, now and at each revision since the last compaction. Cloning is cheap: both sides share what neither changes. So a read clones it
 /// where commands are applied, and searches it elsewhere.
