@@ -201,13 +201,4 @@ pub(crate) fn how_far_the_log_is_committed_goes_with_the_next_entry_or_alone<E: 
     pair.run(1);
     assert_eq!(commits(&pair), (Index(before.0 + 3), Index(before.0 + 3)));
     assert!(!pair.leader.has_news());
-
-    let (delay, entry) = (Duration::from_millis(2), Index(before.0 + 4));
-    pair.leader.delay_commit_notice(delay);
-    pair.leader.propose(pair.now, Bytes::from_static(b"w"), 4);
-    pair.run(8);
-    assert_eq!((commits(&pair), pair.leader.deadline()), ((entry, entry.prev()), pair.now + delay));
-    pair.now = pair.now + delay;
-    pair.run(1);
-    assert_eq!(commits(&pair), (entry, entry));
 }

@@ -55,10 +55,6 @@ options! {
         /// entries, and sends them again after a restart. No snapshot holds what the log lacks, and a state machine that persists its state
         /// itself ([`StateMachine::applied`](consensus_api::StateMachine::applied)) never runs ahead of the log.
         apply_ahead_bytes_max: usize = [0] in [0 ..],
-        /// How long a leader waits for further entries to carry the commit index, before it sends that alone. A few milliseconds save a
-        /// third of the messages for a lone client in another process; followers then apply its last write that much later. The leader
-        /// does not wait while followers pass on requests of their own clients.
-        commit_notice_delay: Duration = [0 ms] in [0 ms ..= 100 ms],
         /// Where the state machine runs. If not set, it runs on the node's task while it is quick, which saves two hand-overs between
         /// threads, and on a thread of its own once it is slow; always there if it
         /// [may block](consensus_api::StateMachine::may_block).
@@ -185,7 +181,6 @@ impl From<Options> for NodeConfig {
             apply_ahead_bytes_max,
             // The default of the first release. It counts as not set.
             apply_on: Some(apply_on).filter(|on| *on != ApplyOn::Thread),
-            commit_notice_delay: Duration::ZERO,
             clock_ahead_max,
             snapshot_every_bytes,
             snapshot_every_entries,

@@ -100,17 +100,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.buffers.entries = entries;
                 }
             }
-            PeerMessage::Forward { generation } => {
-                self.commit_notice.follower_asked(cx.now);
-                self.forwarded(generation, from, attachment);
-            }
+            PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
             PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
                 if incarnation == own {
                     self.requests.forward_refused((sequence, reason), cx);
                 }
             }
             PeerMessage::Read { incarnation, id, lease } => {
-                self.commit_notice.follower_asked(cx.now);
                 let id = self.requests.reads.begin_remote(from, incarnation, id);
                 self.step(read_event(id, lease));
             }

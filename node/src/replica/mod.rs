@@ -6,7 +6,6 @@
 pub(crate) mod apply;
 mod applying;
 mod arrivals;
-mod commit_notice;
 pub(crate) mod context;
 mod effects;
 pub(crate) mod log;
@@ -23,8 +22,6 @@ pub(crate) mod snapshot_transfer;
 mod transferring;
 mod view;
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -39,7 +36,6 @@ pub use recovery::Start;
 use crate::message::digest;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
-use crate::replica::commit_notice::CommitNotice;
 use crate::replica::context::{Context, hand_on};
 use crate::replica::log::LogState;
 use crate::replica::members::Members;
@@ -71,7 +67,7 @@ pub struct Replica<E: Engine, P, R> {
     requests: Requests<P, R>,
     transfers: SnapshotTransfers,
     members: Members<E::Options>,
-    commit_notice: CommitNotice,
+    defers_commit_notice: bool,
     stopped: Option<String>,
     buffers: Buffers<E::Message>,
     out: Outputs<P, R>,
@@ -150,7 +146,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.trim_log(None);
             self.apply.answer_snapshot_waiters(&mut self.cx);
             self.apply_committed();
-            if self.commit_notice.is_due(now, || self.stopped.is_none() && self.engine.has_news()) {
+            if !self.defers_commit_notice && self.has_news() {
                 self.step(Event::Lull);
             }
         }
@@ -176,12 +172,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Whether [`advance`](Self::advance) leaves [news](Self::has_news) to the entries that may follow soon. Off at first.
     pub const fn defer_commit_notice(&mut self, defers: bool) {
-        self.commit_notice.is_deferred = defers;
-    }
-
-    /// Lets news wait so long for entries: see [`NodeConfig::commit_notice_delay`](crate::NodeConfig::commit_notice_delay).
-    pub const fn delay_commit_notice(&mut self, delay: Duration) {
-        self.commit_notice.delay = delay;
+        self.defers_commit_notice = defers;
     }
 
     /// The actions for the driver, which empties them.

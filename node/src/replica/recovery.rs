@@ -7,7 +7,6 @@ use consensus_api::{
 
 use crate::options::Options;
 use crate::replica::apply::Apply;
-use crate::replica::commit_notice::CommitNotice;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
 use crate::replica::members::Members;
@@ -67,7 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             requests: Requests::new(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
             members,
-            commit_notice: CommitNotice::default(),
+            defers_commit_notice: false,
             stopped: None,
             buffers: Buffers { entries: Vec::new(), sent: Vec::new(), own_entries: Vec::new() },
             out: Outputs::default(),

@@ -24,7 +24,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             members.peers.next_deadline(),
             members.removal.next_deadline(),
             members.versions.next_deadline(),
-            self.commit_notice.deadline().unwrap_or(Time::MAX),
         ];
         timers.into_iter().min().unwrap_or(Time::MAX)
     }
@@ -48,9 +47,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Whether peers still lack what the next entries would carry at no cost, such as the commit index. See [`Engine::has_news`].
-    /// News that waits for a timer does not count.
     pub fn has_news(&self) -> bool {
-        self.stopped.is_none() && self.commit_notice.deadline().is_none() && self.engine.has_news()
+        self.stopped.is_none() && self.engine.has_news()
     }
 
     /// Why the replica has stopped, if it has.

@@ -57,7 +57,9 @@ pub struct Builder<S, D, E, L, T> {
     storage: L,
     transport: T,
     clock: Option<Arc<dyn Clock>>,
-    config: NodeConfig,
+    options: Options,
+    /// Where the state machine runs, if that is set.
+    apply_on: Option<ApplyOn>,
     /// Those of the engine that was named when they were given.
     engine_options: Option<Box<dyn Any + Send>>,
     /// The node bootstraps no cluster, and waits to be added.
@@ -79,7 +81,8 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
             storage: NoStorage,
             transport: NoTransport,
             clock: None,
-            config: NodeConfig::default(),
+            options: Options::default(),
+            apply_on: None,
             engine_options: None,
             joins: false,
             proofreads: cfg!(debug_assertions),
@@ -121,7 +124,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
 
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
         let Self { cluster, node, members, machine, storage, transport, .. } = self;
-        let Self { clock, config, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { clock, options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
         let engines = PhantomData;
         Builder {
@@ -132,7 +135,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             storage,
             transport,
             clock,
-            config,
+            options,
+            apply_on,
             engine_options,
             joins,
             proofreads,
@@ -182,7 +186,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Sets the options of the node: see [`NodeConfig`] for each one's default and range.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
-        self.config = config;
+        self.apply_on = config.apply_on;
+        self.options = config.into();
         self
     }
 
@@ -226,13 +231,10 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         T: Transport,
     {
         let Self { cluster, node, members, machine, mut storage, mut transport, .. } = self;
-        let Self { clock, config, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { clock, mut options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let mut options = Options::from(config.clone());
         options.check(transport.frame_bytes_max())?;
-        // Those that the released form lacks.
-        config.check()?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let (incarnation, seed) = (Incarnation(draw()?), options.seed.map_or_else(draw, Ok)?);
@@ -256,7 +258,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if own.is_some() {
             options.apply_ahead_bytes_max = 0;
         }
-        let placement = match config.apply_on {
+        let placement = match apply_on {
             Some(on) => Placement::set(on),
             None if own.is_some() || machine.may_block() => Placement::set(ApplyOn::Thread),
             None => Placement::measured(options.timing.heartbeat),
@@ -283,7 +285,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         let mut replica = Replica::<E, _, _>::recover(start, recovered)?;
         replica.set_machine_version(applier.runs().machine);
-        replica.delay_commit_notice(config.commit_notice_delay);
         replica.version_agreed(applier.cluster_version());
         check_own(node, own, replica.standing().last)?;
         transport.attach(&identity)?;

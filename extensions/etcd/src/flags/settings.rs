@@ -13,8 +13,6 @@ use super::url::{address, is_encrypted, list};
 
 /// How often the members compare digests of their states. The store carries its digest along, so that costs an entry of each member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
-/// Time for a client on the local network to bring its next write.
-const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(2);
 /// How much log lies between two snapshots: four times the usual, because each one writes all keys and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
@@ -216,7 +214,6 @@ fn timing(flags: &Flags) -> Result<NodeConfig, String> {
         .election_timeout_min(election)
         .election_timeout_max(election.saturating_mul(2))
         .compare_every_entries(COMPARED_EVERY_ENTRIES)
-        .commit_notice_delay(COMMIT_NOTICE_DELAY)
         .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
         // As long as etcd's clients are used to wait.
