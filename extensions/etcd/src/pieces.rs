@@ -25,6 +25,11 @@ pub(crate) fn requests<Q: Message + Default + 'static>(call: Request<Incoming>) 
     Streaming::new_request(decoder, call.into_body(), None, Some(MESSAGE_BYTES_MAX))
 }
 
+/// The message of a call that has one.
+pub(crate) async fn first<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
+    messages.message().await?.ok_or_else(|| Status::internal("Missing request message."))
+}
+
 pub(crate) fn response(pieces: Body) -> Response<Body> {
     let mut response = Response::new(pieces);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -27,7 +27,7 @@ use crate::accounts::Caller;
 use crate::compaction::{Retention, compact};
 use crate::config::ServerConfig;
 use crate::http;
-use crate::kv::list;
+use crate::kv::{list, put};
 use crate::member::Member;
 use crate::outbox::Outbox;
 use crate::standing::{has_leader, stopped};
@@ -230,6 +230,9 @@ async fn answer(
     let answer = match service {
         _ if uri.path() == "/etcdserverpb.KV/Range" => {
             list::answer(&asked, request).await.unwrap_or_else(Status::into_http)
+        }
+        _ if uri.path() == "/etcdserverpb.KV/Put" => {
+            put::answer(&asked, request).await.unwrap_or_else(Status::into_http)
         }
         "etcdserverpb.KV" => hand_to!(KvServer),
         "etcdserverpb.Watch" if uri.path() == "/etcdserverpb.Watch/Watch" => {

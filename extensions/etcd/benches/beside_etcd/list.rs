@@ -1,5 +1,6 @@
 //! Many keys of 1 kB: the memory that they take, and how long a put waits while all of them are listed.
 
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use crate::{Effort, Failure, heading, runtime};
 
 const LARGE_VALUE: &[u8] = &[7; 1000];
 const WRITERS: usize = 256;
+const SYNC_PAUSE: Duration = Duration::from_millis(5);
 
 /// 16 bytes, all different, and in no order.
 fn key(turn: usize) -> String {
@@ -27,8 +29,9 @@ pub fn measure(programs: &[Program], effort: &Effort) -> Result<(), Failure> {
         "GB",
         "GB at the peak, lists included",
         "seconds for a list",
-        "slowest put during the lists, ms",
-        "in as much time without one",
+        "slowest put during each list, ms",
+        "slowest sync of a plain file meanwhile",
+        "slowest put in as much time without a list",
     ]);
     programs.iter().try_for_each(|program| row(&Servers::cluster(program)?, effort))
 }
@@ -41,22 +44,27 @@ fn row(servers: &Servers, effort: &Effort) -> Result<(), Failure> {
     let filled = rate(effort.keys as f64 / begin.elapsed().as_secs_f64());
     servers.settle(effort.settling_max)?;
     let resident = servers.gigabytes("VmRSS:")?;
-    let (mut seconds, mut during, mut without) = (Vec::new(), Duration::ZERO, Duration::ZERO);
+    let (mut seconds, mut during, mut synced, mut without) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for _ in 0..effort.rounds {
         let url = runtime.block_on(servers.leader())?;
-        let (time, slowest) = beside_puts(&url, || runtime.block_on(list(&url, effort.keys)))?;
+        let (time, slowest_put, slowest_sync) =
+            beside_puts(&url, || runtime.block_on(list(&url, effort.keys)))?;
         seconds.push(time.as_secs_f64());
-        during = during.max(slowest);
+        during.push(slowest_put);
+        synced.push(slowest_sync);
         servers.settle(effort.settling_max)?;
         let wait = || {
             thread::sleep(time);
             Ok(())
         };
-        without = without.max(beside_puts(&url, wait)?.1);
+        without.push(beside_puts(&url, wait)?.1);
     }
     let (name, peak, seconds) = (servers.name, servers.gigabytes("VmHWM:")?, median(&seconds));
-    let [during, without] = [during, without].map(|time| time.as_secs_f64() * 1e3);
-    println!("| {name} | {filled} | {resident:.2} | {peak:.2} | {seconds:.1} | {during:.0} | {without:.0} |");
+    let [during, synced, without] = [during, synced, without]
+        .map(|times| times.iter().map(|time| time.as_millis().to_string()).collect::<Vec<_>>().join(" / "));
+    println!(
+        "| {name} | {filled} | {resident:.2} | {peak:.2} | {seconds:.1} | {during} | {synced} | {without} |"
+    );
     Ok(())
 }
 
@@ -66,11 +74,11 @@ async fn list(url: &str, keys: usize) -> Result<(), Failure> {
     if listed < keys { Err(format!("{listed} of {keys} keys were listed").into()) } else { Ok(()) }
 }
 
-/// How long the work takes, and the slowest put meanwhile. The client that puts has a thread and a connection of its own.
+/// How long the work takes, and the slowest put and plain sync meanwhile. The client that puts has a thread and a connection of its own.
 fn beside_puts(
     url: &str,
     work: impl FnOnce() -> Result<(), Failure>,
-) -> Result<(Duration, Duration), Failure> {
+) -> Result<(Duration, Duration, Duration), Failure> {
     let is_done = AtomicBool::new(false);
     let puts = async || {
         let (client, mut slowest) = (Client::connect(url).await?, Duration::ZERO);
@@ -85,9 +93,24 @@ fn beside_puts(
         Ok::<_, Failure>(slowest)
     };
     thread::scope(|scope| {
+        let syncing = scope.spawn(|| slowest_sync(&is_done));
         let (putting, begin) = (scope.spawn(|| runtime()?.block_on(puts())), Instant::now());
         let worked = work().map(|()| begin.elapsed());
         is_done.store(true, Relaxed);
-        Ok((worked?, putting.join().map_err(|_| "the client that puts has panicked")??))
+        let slowest_put = putting.join().map_err(|_| "the client that puts has panicked")??;
+        Ok((worked?, slowest_put, syncing.join().map_err(|_| "the thread that syncs has panicked")??))
     })
+}
+
+/// How long the machine itself stalls: syncs one page on the members' disk, with a pause, until `is_done`.
+fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
+    let (file, mut slowest) = (tempfile::tempfile()?, Duration::ZERO);
+    file.write_all_at(VALUE, 0).and_then(|()| file.sync_all())?;
+    while !is_done.load(Relaxed) {
+        let begin = Instant::now();
+        thread::sleep(SYNC_PAUSE);
+        file.write_all_at(VALUE, 0).and_then(|()| file.sync_data())?;
+        slowest = slowest.max(begin.elapsed().saturating_sub(SYNC_PAUSE));
+    }
+    Ok(slowest)
 }

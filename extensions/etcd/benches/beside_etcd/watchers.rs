@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{WatchCreateRequest, WatchRequest, WatchResponse};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 use tonic::Streaming;
 
@@ -61,8 +61,13 @@ async fn follow(servers: &Servers, per_stream: usize, effort: &Effort) -> Result
             streams.spawn(count(answers, requests.len() * effort.puts));
         }
     }
-    let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
-    put_all(writers, effort.puts, |turn| format!("watched/{turn}"), VALUE).await?;
+    // The writers have a thread of their own: otherwise they would wait for the watchers.
+    let puts = effort.puts;
+    let write = async move {
+        let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
+        put_all(writers, puts, |turn| format!("watched/{turn}"), VALUE).await.map(|()| begin)
+    };
+    let begin = spawn_blocking(move || runtime()?.block_on(write)).await??;
     streams.join_all().await.into_iter().collect::<Result<(), _>>()?;
     Ok(begin.elapsed())
 }

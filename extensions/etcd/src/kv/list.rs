@@ -30,7 +30,7 @@ const KVS: u32 = 2;
 /// Answers a call of Range.
 pub(crate) async fn answer(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
     let mut messages = pieces::requests(call);
-    let request = messages.message().await?.ok_or_else(|| Status::internal("Missing request message."))?;
+    let request = pieces::first(&mut messages).await?;
     // A request that is dropped before its end would be reset.
     messages.trailers().await?;
     Ok(pieces::response(Body::new(find(member, request).await?)))

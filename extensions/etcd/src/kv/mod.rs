@@ -3,6 +3,7 @@
 mod answer;
 pub(crate) mod list;
 mod pages;
+pub(crate) mod put;
 mod question;
 pub(crate) mod shown;
 
@@ -20,8 +21,8 @@ use crate::member::{LOCAL, Member};
 use crate::status::{check_size, of_account, of_refusal};
 use crate::wire::kv_server::Kv;
 use crate::wire::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeStreamResponse, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
+    RangeStreamResponse, TxnRequest, TxnResponse,
 };
 
 pub(crate) use answer::pair;
@@ -45,14 +46,6 @@ impl Kv for Member {
         let range = key_range(request.key.clone(), request.range_end.clone())?;
         let contents = self.readable(&range, level).await?;
         Ok(Response::new(Box::pin(Pages::send(self.clone(), contents, request))))
-    }
-
-    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let request = request.into_inner();
-        check_size(&request)?;
-        let done = self.change(Transaction::new().then(question::put(request)?)).await?;
-        let header = self.header(done.revision);
-        Ok(Response::new(answer::put(done.answers.into_iter().next(), header)))
     }
 
     async fn delete_range(
