@@ -62,7 +62,6 @@ mod status;
 mod system_clock;
 
 pub use applier::{Applier, PointInTime};
-pub use backup::of_state::write_backup;
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use handle::Node;
@@ -84,6 +83,7 @@ pub use start::change_engine::change_engine;
 pub use start::choice::Choice;
 pub use start::restore_backup::restore_backup;
 pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
+pub use start::write_backup::write_backup;
 pub use status::{Removal, Status, StoreRefusal};
 pub use system_clock::SystemClock;
 

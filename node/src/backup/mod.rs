@@ -4,7 +4,6 @@
 //! [`restore_backup`](crate::restore_backup) begins a cluster with it.
 
 pub(crate) mod format;
-pub(crate) mod of_state;
 #[cfg(test)]
 mod tests;
 

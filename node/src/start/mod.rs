@@ -7,3 +7,4 @@ pub(crate) mod choice;
 pub(crate) mod given_state;
 pub(crate) mod restore_backup;
 pub(crate) mod unsafe_recovery;
+pub(crate) mod write_backup;
