@@ -105,6 +105,7 @@ macro_rules! all_chapters {
                 a_disk_in_quarantine_waits_for_room_among_the_requests_of_the_leader needs MembershipChange,
                 a_disk_admitted_by_a_deposed_leader_asks_the_next_one needs MembershipChange,
                 no_cluster_is_bootstrapped_on_disks_that_took_the_place_of_others,
+                two_decide_if_the_third_stops_as_soon_as_one_can_vote,
             }
         }
     };

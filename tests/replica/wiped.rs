@@ -231,3 +231,17 @@ fn a_node_that_waits_to_be_added_refuses_no_initial_member() {
     let notes = trio.replica(1).notes().join("\n");
     assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
 }
+
+/// Node 3 starts last, and the transport reports no connections: the others have asked it in vain, and ask again at different times.
+pub(crate) fn two_decide_if_the_third_stops_as_soon_as_one_can_vote<E: Engine>() {
+    let mut trio = Trio::<E>::new(0);
+    trio.connect(&[1, 2]);
+    trio.pass(2 * STEP);
+    trio.start_anew(2);
+    trio.pass(STEP);
+    trio.start_anew(3);
+    trio.connect(&[1, 2, 3]);
+    trio.pass_until(|trio| trio.disk(1).is_bootstrapped());
+    trio.connect(&[1, 2]);
+    trio.decide(2, 1);
+}

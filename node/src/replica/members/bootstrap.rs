@@ -204,6 +204,7 @@ impl<O: Clone> Members<O> {
         (in_force, as_of): (&Membership, Index),
         cx: &mut Context,
     ) {
+        let mut asks_back = false;
         let verdict = match &mut self.bootstrap {
             // A cluster existed, so a node that is to bootstrap one has lost its data.
             Some(_) if self.stores.is_substitute() => return,
@@ -212,6 +213,7 @@ impl<O: Clone> Members<O> {
                     bootstrap.met.remove(&from); // it is another disk by now, and has to answer again
                     self.initial_state.forget(from);
                 }
+                asks_back = !bootstrap.met.contains_key(&from);
                 StoreVerdict::Bootstrapping
             }
             Some(bootstrap) => {
@@ -230,6 +232,11 @@ impl<O: Clone> Members<O> {
             },
         };
         self.send_given_state(from, cx);
+        // Before the answer, so that the other node answers this one before it can vote. Otherwise it could decide an entry with a third
+        // member and stop, and this node could never take its place in the quorum.
+        if asks_back {
+            cx.send(from, PeerMessage::StoreQuery);
+        }
         cx.send(from, PeerMessage::StoreVerdict { asked: store, verdict });
     }
 
