@@ -26,9 +26,11 @@ if [ $measures = yes ]; then
     processor=$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -1)
     echo "$(date +%F), $(nproc) cores ($processor), Linux $(uname -r | cut -d. -f1,2), Rust $(rustc --version | cut -d' ' -f2)." \
         >"$folder/machine.txt"
-    tables=limits,memory,durable,reads,faults
-    measure ours cargo bench -q --bench cluster -- --seconds 0.6 --rounds 3 --only $tables
-    measure costs cargo bench -q --bench costs -- --seconds 0.5
+    bench=(cargo bench -q --features multi-paxos --bench)
+    measure ours "${bench[@]}" cluster -- --seconds 0.6 --rounds 3 --only limits,memory,durable,reads,faults
+    measure defaults "${bench[@]}" cluster -- --seconds 0.1 --rounds 15 --only places,starts,engines
+    measure threads "${bench[@]}" cluster -- --seconds 0.1 --rounds 15 --only places --threads "$(nproc)"
+    measure costs "${bench[@]}" costs -- --seconds 0.5
     cd peers
     measure openraft cargo run -q --release -- cluster --seconds 0.4 --rounds 5
     measure shape cargo run -q --release -- cluster --like-openraft --seconds 0.4 --rounds 3
@@ -101,6 +103,9 @@ over() {
     }'
 }
 
+# percent RATIO...
+percent() { awk 'BEGIN { for (at = 1; at < ARGC; at++) print (ARGV[at] + 0 ? sprintf("%.0f", 100 * ARGV[at]) : "-") }' "$@"; }
+
 list() { tr '\n' ' '; }
 
 durable='writes, TCP and files: clients'
@@ -122,6 +127,17 @@ echo
 echo "| compared | cases | goal | measured | |"
 echo "|---|---|---|---|---|"
 goal "writes in memory, relative to openraft" "$many" ≥ "5 4 4 4" $(cells openraft clients 7 1 64 1024 4096)
+ours=$(cells shape clients 7 1 64 1024 4096 | list)
+goal "the same in the shape of openraft's own benchmark" "$many" ≥ "4 4 5 5" $ours
+goal "that, in % of tasks and channels without protocol, log and state machine" "$many" ≥ 70 \
+    $(percent $(over "$ours" "$(cells shape clients 9 1 64 1024 4096 | list)"))
+for runtime in "defaults:a runtime of one thread" 'threads:`#[tokio::main]`'; do
+    goal "writes in memory on ${runtime#*:}, in % of the best \`apply_on\`" "1 / 64 / 1,024 clients" ≥ 90 \
+        $(percent $(cells "${runtime%%:*}" "default per second" 5 1 64 1024))
+done
+goal "writes in memory on Multi-Paxos, in % of Raft" "1 client" ≥ 95 $(percent $(cells defaults "memory: clients | Raft" 4 1))
+goal "ms from a start with a small log to the first answered write" "a lone node / a follower / all three" ≤ 100 \
+    $(cells defaults starts 2 "a lone node, again" "a follower, again" "three nodes, again")
 best="ratio: quorate raft, one entry with all (as \`node\` does)"
 for peer in raft-rs:3 omnipaxos:1; do
     goal "the engine without a runtime, relative to ${peer%:*}" "1 / 64 / 1,024 commands in flight" ≥ "${peer#*:}" \
@@ -131,6 +147,10 @@ for request in puts "linearizable gets"; do
     goal "$request of \`examples/kv\`, relative to etcd" "$some" ≥ "4 10 12" \
         $(cells etcd requests 5 "$request | 1" "$request | 64" "$request | 256")
 done
+goal "puts of \`examples/kv\`, in % of one redis-server that neither replicates nor syncs" "64 / 256 clients" ≥ "40 65" \
+    $(percent $(cells etcd requests 8 "puts | 64" "puts | 256"))
+goal "the same, in % of a server with three synced files and no protocol or state" "64 / 256 clients" ≥ 90 \
+    $(percent $(cells etcd requests 10 "puts | 64" "puts | 256"))
 goal "p50 of a synced write, relative to one sync of the disk" "1 client" ≤ 1.6 $(cells ours "$durable" 6 1)
 goal "synced writes, in % of the same data path without a protocol" "$loaded" ≥ 50 \
     $(cells ours "$durable" 8 64 256 1024 | tr -d ' %')

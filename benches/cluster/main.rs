@@ -3,7 +3,6 @@
 //! `cargo bench --bench cluster` prints all tables; `-- --only durable --seconds 5` one of them, with more time for each
 //! measurement; `-- --plots benches/plots` also draws them.
 
-mod ceiling;
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 mod engines;
 mod faults;
@@ -18,12 +17,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use tokio::runtime::Handle;
 
 use benches::Failure;
+use benches::ceiling::Ceiling;
 use benches::clusters::{Cluster, PAYLOAD_BYTES};
 use benches::load::closed_loop;
 use benches::median::median;
-use ceiling::Ceiling;
 use plots::{Plot, Plots};
 use report::{header, median_of, row};
 
@@ -159,7 +159,8 @@ async fn memory(clients: &[usize], rounds: usize, time: Duration, plots: &mut Pl
 async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::durable(3).await?;
-    let ceiling = std::sync::Arc::new(Ceiling::start(dir.path()).await?);
+    let ceiling =
+        std::sync::Arc::new(Ceiling::start(dir.path(), [Handle::current(), Handle::current()]).await?);
     println!(
         "\n| writes, TCP and files: clients | per second | p50 | p99 | p99.9 ms | p50 / sync | ceiling per second | share of it | its p50 / sync | its p99 / p50 |"
     );

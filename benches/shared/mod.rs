@@ -1,6 +1,7 @@
 //! What several benchmarks measure with: clusters, clients, processes that take orders. The harness of `benches/peers` takes
 //! some of these files one by one.
 
+pub mod ceiling;
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 pub mod clusters;
 pub mod load;

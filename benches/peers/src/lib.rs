@@ -4,6 +4,8 @@
 //! * [`engines`]: the same without a runtime: raft-rs, omnipaxos, quorate's engines.
 //! * [`wal`]: durable logs: raft-engine, okaywal, storage-file, and the bare file; and what damage does to them.
 
+#[path = "../../shared/ceiling.rs"]
+pub mod ceiling;
 pub mod cluster;
 pub mod engines;
 #[path = "../../shared/load.rs"]

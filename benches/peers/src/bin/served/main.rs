@@ -2,6 +2,7 @@
 
 mod etcd;
 mod redis;
+mod relay;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ struct Options {
     /// The members of `examples/kv`, where clients connect.
     #[arg(long, value_delimiter = ',', required = true)]
     kv: Vec<String>,
-    /// A redis-server that is alone, if there is one: what a server of this protocol can do here at best.
+    /// A redis-server that is alone, if there is one: what a server of this protocol can do here at best. The ceiling of kv is
+    /// measured beside it.
     #[arg(long)]
     alone: Option<String>,
     /// How many clients at once.
@@ -37,6 +39,13 @@ struct Options {
     #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
+
+/// The contestants, and their places in that list.
+const NAMES: [&str; 4] = ["etcd", "kv", "redis-server", "ceiling"];
+const ETCD: usize = 0;
+const KV: usize = 1;
+const REDIS: usize = 2;
+const CEILING: usize = 3;
 
 /// Keys are spread over so many.
 const KEYS: usize = 1000;
@@ -78,46 +87,60 @@ fn measure<C: Client + Send + Sync + 'static>(
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
     let time = Duration::from_secs_f64(options.seconds);
+    let folder = tempfile::tempdir()?;
+    let relay = [relay::start(folder.path())?.to_string()];
     let alone = Vec::from_iter(options.alone);
     let run = |contestant: usize, clients: usize, request: Request| match contestant {
-        0 => measure::<etcd::Connection>(&options.etcd, clients, time, request),
-        1 => measure::<redis::Connection>(&options.kv, clients, time, request),
-        _ => measure::<redis::Connection>(&alone, clients, time, request),
+        ETCD => measure::<etcd::Connection>(&options.etcd, clients, time, request),
+        KV => measure::<redis::Connection>(&options.kv, clients, time, request),
+        REDIS => measure::<redis::Connection>(&alone, clients, time, request),
+        _ => measure::<redis::Connection>(&relay, clients, time, request),
     };
-    let names = &["etcd", "kv", "redis-server"][..2 + alone.len()];
+    let count = if alone.is_empty() { REDIS } else { NAMES.len() };
     // Every key is there before it is asked for.
-    (0..names.len()).try_for_each(|contestant| run(contestant, 16, Request::Put).map(drop))?;
+    (0..count).try_for_each(|contestant| run(contestant, 16, Request::Put).map(drop))?;
     println!(
         "\nThree members each, one disk, synced; values of {VALUE_BYTES} bytes; clients at the leader; median of {} \
          rounds of {time:?}: per second (p50 / p99 ms)\n",
         options.rounds
     );
     println!(
-        "| requests | clients | etcd | quorate examples/kv | ratio | redis-server alone, in memory | its ratio |\n\
-         |---|---|---|---|---|---|---|"
+        "| requests | clients | etcd | quorate examples/kv | ratio | redis-server alone, in memory | its ratio | kv / redis-server \
+         | ceiling | kv / ceiling |\n|---|---|---|---|---|---|---|---|---|---|"
     );
-    for (request, name) in [(Request::Put, "puts"), (Request::Get, "linearizable gets")] {
+    // The ceiling keeps nothing that could be read.
+    for (request, name, count) in
+        [(Request::Put, "puts", count), (Request::Get, "linearizable gets", count.min(CEILING))]
+    {
         for clients in &options.clients {
-            let mut latencies = [(); 3].map(|()| (Vec::new(), Vec::new()));
-            let rounds = Rounds::run(names, options.rounds, |contestant| {
+            let mut latencies = NAMES.map(|_| (Vec::new(), Vec::new()));
+            let rounds = Rounds::run(&NAMES[..count], options.rounds, |contestant| {
                 let outcome = run(contestant, *clients, request)?;
                 latencies[contestant].0.push(outcome.latency.ms_at(0.5));
                 latencies[contestant].1.push(outcome.latency.ms_at(0.99));
                 Ok(outcome.per_second)
             })?;
             let cell = |it: usize| {
-                let (p50, p99) = (median(&latencies[it].0), median(&latencies[it].1));
-                format!("{} ({p50:.2} / {p99:.2})", rate(rounds.median(it)))
+                (it < count).then(|| {
+                    let (p50, p99) = (median(&latencies[it].0), median(&latencies[it].1));
+                    format!("{} ({p50:.2} / {p99:.2})", rate(rounds.median(it)))
+                })
             };
-            let ratio = |it: usize| format!("{:.2}", rounds.ratio(it, &[0]));
-            let (best, its_ratio) =
-                if names.len() > 2 { (cell(2), ratio(2)) } else { ("-".into(), "-".into()) };
-            println!(
-                "| {name} | {clients} | {} | {} | {} | {best} | {its_ratio} |",
-                cell(0),
-                cell(1),
-                ratio(1)
-            );
+            let ratio = |it: usize, to: usize| {
+                (it.max(to) < count).then(|| format!("{:.2}", rounds.ratio(it, &[to])))
+            };
+            let cells = [
+                cell(ETCD),
+                cell(KV),
+                ratio(KV, ETCD),
+                cell(REDIS),
+                ratio(REDIS, ETCD),
+                ratio(KV, REDIS),
+                cell(CEILING),
+                ratio(KV, CEILING),
+            ];
+            let cells = cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+            println!("| {name} | {clients} | {} |", cells.join(" | "));
         }
     }
     Ok(())

@@ -14,6 +14,7 @@ use std::thread;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -41,26 +42,26 @@ enum News {
 }
 
 /// The leader's end of it.
-pub(crate) struct Ceiling {
+pub struct Ceiling {
     proposals: mpsc::UnboundedSender<Proposal>,
     tasks: Vec<JoinHandle<io::Result<()>>>,
 }
 
 impl Ceiling {
-    /// Starts three nodes with files in this folder.
-    pub(crate) async fn start(dir: &Path) -> io::Result<Self> {
+    /// Starts three nodes with files in this folder: the leader on the current runtime, the followers on those given.
+    pub async fn start(dir: &Path, runtimes: [Handle; 2]) -> io::Result<Self> {
         let (proposals, intake) = mpsc::unbounded_channel();
         let (news, hears) = mpsc::unbounded_channel();
         let mut tasks = Vec::new();
         let mut followers = Vec::new();
-        for follower in [1, 2] {
+        for (follower, runtime) in (1..).zip(runtimes) {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
             let socket = TcpStream::connect(listener.local_addr()?).await?;
             let (accepted, _) = listener.accept().await?;
             socket.set_nodelay(true)?;
             accepted.set_nodelay(true)?;
-            let file = zeros(&dir.join(follower.to_string()))?;
-            tasks.push(tokio::spawn(follow(accepted, file)));
+            let file = zeros(&dir.join(format!("{follower}")))?;
+            tasks.push(runtime.spawn(follow(accepted.into_std()?, file)));
             let (reader, mut writer) = socket.into_split();
             let (frames, mut queue) = mpsc::unbounded_channel::<Vec<u8>>();
             tasks.push(tokio::spawn(async move {
@@ -82,14 +83,15 @@ impl Ceiling {
     }
 
     /// Writes a payload; done when two of three have it on disk.
-    pub(crate) fn write(&self, payload: Vec<u8>) -> oneshot::Receiver<()> {
+    pub fn write(&self, payload: Vec<u8>) -> oneshot::Receiver<()> {
         let (done, answer) = oneshot::channel();
         // A leader that is gone drops the proposal, and the answer says so.
         let _ = self.proposals.send(Proposal { payload, done });
         answer
     }
 
-    pub(crate) fn stop(self) {
+    /// Ends the three nodes.
+    pub fn stop(self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
@@ -127,8 +129,8 @@ fn disk(file: File, durable: impl Fn(u64) + Send + 'static) -> threads::Sender<B
 }
 
 /// Takes in frames, and acknowledges what its disk has.
-async fn follow(socket: TcpStream, file: File) -> io::Result<()> {
-    let (reader, mut writer) = socket.into_split();
+async fn follow(socket: std::net::TcpStream, file: File) -> io::Result<()> {
+    let (reader, mut writer) = TcpStream::from_std(socket)?.into_split();
     let (synced, mut acks) = mpsc::unbounded_channel();
     let disk = disk(file, move |last| {
         // The follower may have stopped meanwhile.
