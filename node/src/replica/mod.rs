@@ -19,6 +19,7 @@ mod proposing;
 mod recovery;
 pub(crate) mod requests;
 pub(crate) mod snapshot_transfer;
+mod timers;
 mod transferring;
 mod view;
 

@@ -7,27 +7,6 @@ use crate::replica::Replica;
 use crate::status::{Removal, StoreRefusal};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// When to call [`advance`](Self::advance) again if nothing happens before.
-    pub fn deadline(&self) -> Time {
-        let Self { cx, engine, log, requests, transfers, members, .. } = self;
-        let may_act = members.may_act(engine.membership(), cx);
-        let timers = [
-            if may_act { engine.deadline() } else { Time::MAX },
-            members.bootstrap.as_ref().map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
-            requests.proposals.next_expiry(),
-            if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.pause.ends_at() },
-            requests.reads.next_deadline(),
-            transfers.sending.next_deadline(),
-            transfers.delegations.next_deadline(),
-            log.disk_space.next_offer(cx),
-            members.admin.next_deadline(),
-            members.peers.next_deadline(),
-            members.removal.next_deadline(),
-            members.versions.next_deadline(),
-        ];
-        timers.into_iter().min().unwrap_or(Time::MAX)
-    }
-
     /// Whether no request, no write and no handover of leadership is under way.
     pub fn is_quiet(&self) -> bool {
         !self.members.admin.handing_over
