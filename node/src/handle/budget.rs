@@ -1,6 +1,10 @@
 //! [`Budget`]: the bytes that the requests under way on a node may take, and the requests that wait for room.
 //!
 //! While there is room a request takes no lock: on that, clients on other threads would wait for each other and for the node.
+//!
+//! A ticket carries the number of bytes that its request took. They are released where tickets end: the worker does it for an entry and
+//! for a read, the driver for requests that fail. A ticket that released them in `Drop` would need a reference to the budget, and would
+//! cost every request three atomic operations on memory that all clients share, instead of one for a whole entry.
 
 use std::collections::BTreeMap;
 use std::mem;
