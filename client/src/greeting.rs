@@ -100,7 +100,7 @@ pub(crate) async fn admit<P>(
     stream: &mut Socket,
     cluster: &str,
     access: &ClientAccess,
-    take_place: impl FnOnce() -> Option<P>,
+    take_permit: impl FnOnce() -> Option<P>,
 ) -> io::Result<Option<(Permission, P)>> {
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn admit<P>(
         }
         Err(WrongSecret) => return refuse(stream, WRONG_SECRET).await,
     };
-    let Some(place) = take_place() else { return refuse(stream, FULL).await };
+    let Some(permit) = take_permit() else { return refuse(stream, FULL).await };
     let asked = &hello[name];
     // An operator's program may leave out the name.
     if asked != cluster.as_bytes() && !(proves && asked.is_empty()) {
@@ -143,7 +143,7 @@ pub(crate) async fn admit<P>(
         // It may take a backup.
         allow_pauses(stream.tcp());
     }
-    Ok(Some((permission, place)))
+    Ok(Some((permission, permit)))
 }
 
 struct WrongSecret;

@@ -117,17 +117,17 @@ struct Shared<S: Queryable, D> {
     answers: AnswerBudget,
 }
 
-/// A client's place among those admitted, until this is dropped.
-struct Place(Arc<AtomicUsize>);
+/// Counts a client as admitted, until this is dropped.
+struct ClientPermit(Arc<AtomicUsize>);
 
-impl Place {
+impl ClientPermit {
     fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
         let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
         clients.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(clients.clone()))
     }
 }
 
-impl Drop for Place {
+impl Drop for ClientPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -141,17 +141,17 @@ async fn serve<S: Queryable, D: 'static>(
     let _ = stream.set_nodelay(true);
     enable_keepalive(&stream);
     let frame_max = shared.options.frame_max;
-    let take_place = || {
-        let place = Place::take(&shared.clients, shared.options.connections_max);
-        is_admitted.store(place.is_some(), Relaxed);
-        place
+    let take_permit = || {
+        let permit = ClientPermit::take(&shared.clients, shared.options.connections_max);
+        is_admitted.store(permit.is_some(), Relaxed);
+        permit
     };
     let greeting = async {
         let mut socket = shared.access.secure(stream).await?;
-        let admitted = admit(&mut socket, &shared.cluster, &shared.access, take_place).await?;
+        let admitted = admit(&mut socket, &shared.cluster, &shared.access, take_permit).await?;
         io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
     };
-    let Ok(Ok(Some(((permission, _place), socket)))) = timeout(frame_max, greeting).await else { return };
+    let Ok(Ok(Some(((permission, _permit), socket)))) = timeout(frame_max, greeting).await else { return };
     let (reader, writer) = socket.into_split();
     let options = shared.options.clone();
     let (replies, queue) = mpsc::channel(shared.options.requests_max.clamp(1, Semaphore::MAX_PERMITS));
@@ -169,7 +169,7 @@ pub(crate) enum Held {
     Nothing,
     /// Its share of the answer budget.
     Answer(AnswerShare),
-    /// The place of a piece among those of its backup that are not sent yet.
+    /// Counts a piece among those of its backup that are not sent yet.
     Piece(OwnedSemaphorePermit),
 }
 

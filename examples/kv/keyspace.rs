@@ -26,7 +26,7 @@ pub const fn place_of(cursor: u64) -> u64 {
 /// Keys and values, ordered by a hash of the key. Cloning is cheap: the tree is shared until one side changes. A change then
 /// copies the nodes on the way to its key; they are small, because they hold pointers and not what they point to.
 #[derive(Clone, Default, Debug)]
-pub struct Keyspace(OrdSet<Place>);
+pub struct Keyspace(OrdSet<HashedPair>);
 
 /// A key with its value.
 #[derive(PartialEq, Eq, Debug)]
@@ -51,9 +51,9 @@ impl Value {
     }
 }
 
-/// A pair in its place.
+/// A pair with the hash of its key, which is its place in the order of a scan.
 #[derive(Clone, Debug)]
-struct Place {
+struct HashedPair {
     hash: u64,
     pair: Arc<Pair>,
 }
@@ -65,7 +65,7 @@ trait Placed {
     fn key(&self) -> &[u8];
 }
 
-impl Placed for Place {
+impl Placed for HashedPair {
     fn hash(&self) -> u64 {
         self.hash
     }
@@ -106,27 +106,27 @@ impl PartialEq for dyn Placed + '_ {
 
 impl Eq for dyn Placed + '_ {}
 
-impl Ord for Place {
+impl Ord for HashedPair {
     fn cmp(&self, other: &Self) -> Ordering {
         self.hash.cmp(&other.hash).then_with(|| self.pair.key.cmp(&other.pair.key))
     }
 }
 
-impl PartialOrd for Place {
+impl PartialOrd for HashedPair {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Place {
+impl PartialEq for HashedPair {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Place {}
+impl Eq for HashedPair {}
 
-impl<'a> Borrow<dyn Placed + 'a> for Place {
+impl<'a> Borrow<dyn Placed + 'a> for HashedPair {
     fn borrow(&self) -> &(dyn Placed + 'a) {
         self
     }
@@ -144,13 +144,13 @@ impl Keyspace {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&Value> {
-        self.0.get(&(hash(key), key) as &dyn Placed).map(|place| &place.pair.value)
+        self.0.get(&(hash(key), key) as &dyn Placed).map(|hashed| &hashed.pair.value)
     }
 
     /// Sets the value of a key, and returns the former one.
     pub fn insert(&mut self, key: Bytes, value: Value) -> Option<Arc<Pair>> {
-        let place = Place { hash: hash(&key), pair: Arc::new(Pair { key, value }) };
-        self.0.insert(place).map(|before| before.pair)
+        let hashed = HashedPair { hash: hash(&key), pair: Arc::new(Pair { key, value }) };
+        self.0.insert(hashed).map(|before| before.pair)
     }
 
     pub fn remove(&mut self, key: &[u8]) -> Option<Arc<Pair>> {
@@ -158,7 +158,7 @@ impl Keyspace {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Pair> {
-        self.0.iter().map(|place| &*place.pair)
+        self.0.iter().map(|hashed| &*hashed.pair)
     }
 
     /// The pairs from a cursor on that are there at `time`, at least `count` of them if there are so many, and the cursor
@@ -169,14 +169,14 @@ impl Keyspace {
         let mut page = Vec::new();
         let mut last = None;
         let from: (Bound<&dyn Placed>, _) = (Bound::Included(&(cursor, &[][..])), Bound::Unbounded);
-        let places = self.0.range::<_, dyn Placed>(from);
-        for place in places.filter(|place| !place.pair.value.has_ended(time)) {
-            let rounded = place.hash >> ROUNDED_BITS;
+        let rest = self.0.range::<_, dyn Placed>(from);
+        for hashed in rest.filter(|hashed| !hashed.pair.value.has_ended(time)) {
+            let rounded = hashed.hash >> ROUNDED_BITS;
             if page.len() >= count && last != Some(rounded) {
-                return (page, place.hash);
+                return (page, hashed.hash);
             }
             last = Some(rounded);
-            page.push(&*place.pair);
+            page.push(&*hashed.pair);
         }
         (page, 0)
     }
@@ -217,7 +217,7 @@ mod tests {
         let mut keys = Keyspace::default();
         for hash in [0, 1, (1 << ROUNDED_BITS) - 1, 1 << ROUNDED_BITS, (1 << ROUNDED_BITS) + 5] {
             let value = Value { bytes: Bytes::new(), end: None, version: hash };
-            keys.0.insert(Place { hash, pair: Arc::new(Pair { key: hash.to_string().into(), value }) });
+            keys.0.insert(HashedPair { hash, pair: Arc::new(Pair { key: hash.to_string().into(), value }) });
         }
         let (page, next) = keys.page(0, 1, LogTime::ZERO);
         assert_eq!((page.len(), next >> ROUNDED_BITS), (3, 1));

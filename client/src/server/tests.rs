@@ -25,8 +25,8 @@ async fn received_after_a_pause(first: Held, pause: Duration) -> String {
 #[tokio::test(start_paused = true)]
 async fn who_takes_a_backup_may_pause_before_its_last_answer_too() {
     let pause = ClientListenerConfig::default().frame_max * 2;
-    let place = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
-    assert_eq!(received_after_a_pause(Held::Piece(place), pause).await, "first,answer");
+    let permit = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
+    assert_eq!(received_after_a_pause(Held::Piece(permit), pause).await, "first,answer");
     assert_eq!(received_after_a_pause(Held::Nothing, pause).await, "first,");
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Notes {
     pub(super) variants: BTreeMap<&'static str, Variants>,
     /// The variants to choose once, to reach an enum with variants that are not recorded yet.
     pub(super) path: BTreeMap<usize, usize>,
-    /// The structs around the current place, by the type names of their visitors.
+    /// The structs around the current position, by the type names of their visitors.
     pub(super) within: Vec<&'static str>,
     /// The remaining budget of questions.
     pub(super) left: u32,

@@ -37,7 +37,7 @@ pub(super) fn record<T: DeserializeOwned>() -> Form {
         }
         notes.find_path_to(target);
         let into = notes.rules.is_empty().then(|| notes.begin_rule());
-        let recorder = Recorder { place: Place { into, ..Place::default() }, notes: &mut notes };
+        let recorder = Recorder { position: Position { into, ..Position::default() }, notes: &mut notes };
         // The user's code runs here, and may panic at made-up values.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
         if notes.left == 0 {
@@ -57,12 +57,12 @@ pub(super) fn record<T: DeserializeOwned>() -> Form {
     if form.is_known() { form } else { Form::default() }
 }
 
-/// The place in the type that is being deserialized.
+/// The position in the type that is being deserialized.
 #[derive(Clone, Copy, Default)]
-struct Place {
-    /// The sequence to record into; `None` if the place is known already.
+struct Position {
+    /// The sequence to record into; `None` if the position is known already.
     into: Option<(usize, usize)>,
-    /// The enum and variant that contain this place.
+    /// The enum and variant that contain this position.
     of: Option<(usize, usize)>,
     /// The index in [`Notes::within`] from which on a struct counts as containing itself.
     outermost: usize,
@@ -73,13 +73,13 @@ struct Place {
 
 struct Recorder<'a> {
     notes: &'a mut Notes,
-    place: Place,
+    position: Position,
 }
 
 impl Recorder<'_> {
     fn note(&mut self, part: Part) -> Result<(), Error> {
         self.notes.left = self.notes.left.saturating_sub(1);
-        if let Some((rule, sequence)) = self.place.into {
+        if let Some((rule, sequence)) = self.position.into {
             self.notes.rules[rule][sequence].push(part);
             self.notes.parts += 1;
         }
@@ -90,25 +90,25 @@ impl Recorder<'_> {
     }
 
     fn check_depth(&self) -> Result<(), Error> {
-        let has_end = self.notes.left > 0 && self.place.depth <= DEPTH_MAX;
+        let has_end = self.notes.left > 0 && self.position.depth <= DEPTH_MAX;
         if has_end { Ok(()) } else { Err(Error::custom("the type has no end")) }
     }
 
-    fn at(&mut self, place: Place) -> Recorder<'_> {
-        Recorder { notes: self.notes, place: Place { depth: self.place.depth + 1, ..place } }
+    fn at(&mut self, position: Position) -> Recorder<'_> {
+        Recorder { notes: self.notes, position: Position { depth: self.position.depth + 1, ..position } }
     }
 
     fn within(&mut self) -> Recorder<'_> {
-        self.at(self.place)
+        self.at(self.position)
     }
 
     /// Records the fields of a struct.
     fn in_struct<V, T>(&mut self, visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>) -> Result<T, Error> {
         self.check_depth()?;
-        let (name, mut place) = (type_name::<V>(), self.place);
-        place.is_within_itself |= self.notes.within[place.outermost..].contains(&name);
+        let (name, mut position) = (type_name::<V>(), self.position);
+        position.is_within_itself |= self.notes.within[position.outermost..].contains(&name);
         self.notes.within.push(name);
-        let value = visit(self.at(place))?;
+        let value = visit(self.at(position))?;
         self.notes.within.pop();
         Ok(value)
     }
@@ -119,16 +119,16 @@ impl Recorder<'_> {
         part: fn(u16) -> Part,
         visit: impl FnOnce(Option<Recorder<'_>>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_new = self.place.into.is_some();
+        let is_new = self.position.into.is_some();
         self.note(part(if is_new { number(self.notes.rules.len()) } else { 0 }))?;
-        if self.place.is_within_itself {
+        if self.position.is_within_itself {
             if is_new {
                 self.notes.rules.push(Vec::new());
             }
             return visit(None);
         }
         let into = is_new.then(|| self.notes.begin_rule());
-        let value = visit(Some(self.at(Place { into, ..self.place })))?;
+        let value = visit(Some(self.at(Position { into, ..self.position })))?;
         if is_new {
             self.notes.open.pop();
         }
@@ -268,19 +268,19 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
         let name = type_name::<V>();
         let known = self.notes.variants.entry(name);
         known.or_insert_with(|| Variants { count: variants.len(), ..Variants::default() });
-        let found = self.notes.find_enum(name, self.place.into.is_some(), self.place.of);
+        let found = self.notes.find_enum(name, self.position.into.is_some(), self.position.of);
         let rule = found.map_or(0, |found| self.notes.enums[found].rule);
         self.note(Part::Enum(number(rule)))?;
         let (variant, is_new) = self.notes.choose(name, found);
-        let mut place = Place { into: None, ..self.place };
+        let mut position = Position { into: None, ..self.position };
         if let Some(found) = found.filter(|_| is_new) {
             self.notes.enums[found].is_open = true;
             let into = Some(self.notes.begin_sequence(rule));
             let outermost = self.notes.within.len();
-            place = Place { into, of: Some((found, variant)), outermost, ..Place::default() };
+            position = Position { into, of: Some((found, variant)), outermost, ..Position::default() };
         }
-        let depth = self.place.depth + 1;
-        let of = Recorder { notes: self.notes, place: Place { depth, ..place } };
+        let depth = self.position.depth + 1;
+        let of = Recorder { notes: self.notes, position: Position { depth, ..position } };
         let value = visitor.visit_enum(Variant { name, at: variant, of })?;
         if let Some(found) = found.filter(|_| is_new) {
             self.notes.enums[found].is_open = false;

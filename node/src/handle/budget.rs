@@ -112,7 +112,7 @@ impl<T> Budget<T> {
     }
 }
 
-/// The place of a request that waits for room. Dropping it before there is any takes the request back.
+/// Represents a request that waits for room. Dropping it before there is any takes the request back.
 pub(crate) struct WaitToken<T> {
     budget: Arc<Budget<T>>,
     number: u64,
@@ -155,7 +155,7 @@ mod tests {
     fn no_request_overtakes_one_that_waits() {
         let (budget, _handle, mut node) = Budget::channel(10);
         assert!(budget.try_take(10));
-        let places =
+        let tokens =
             [(6, "large"), (4, "small")].map(|(bytes, request)| budget.wait(bytes, request).unwrap());
         budget.release(5);
         assert!(!budget.try_take(1));
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(handed_in(&mut node), ["large", "small"]);
         assert!(!budget.try_take(1));
         // They are under way, even if no client waits for their answers.
-        drop(places);
+        drop(tokens);
         assert!(!budget.try_take(1));
         budget.release(10);
         assert!(budget.try_take(10));
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn who_finds_room_after_all_does_not_wait() {
         let (budget, _handle, mut node) = Budget::channel(10);
-        let _place = budget.wait(10, "lucky").unwrap();
+        let _token = budget.wait(10, "lucky").unwrap();
         assert_eq!(handed_in(&mut node), ["lucky"]);
     }
 
@@ -197,7 +197,7 @@ mod tests {
             for _ in 0..20_000 {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
                 let (answer, answered) = mpsc::channel();
-                let _place = budget.wait(10, Some(answer)).unwrap();
+                let _token = budget.wait(10, Some(answer)).unwrap();
                 answered.recv_timeout(Duration::from_secs(20)).expect("it has had its turn");
             }
         };
@@ -216,9 +216,9 @@ mod tests {
     fn no_request_waits_for_a_node_that_has_ended() {
         let (budget, _handle, _node) = Budget::channel(10);
         assert!(budget.try_take(10));
-        let place = budget.wait(1, "waiting").unwrap();
+        let token = budget.wait(1, "waiting").unwrap();
         assert!(budget.close().eq(["waiting"]));
-        drop(place);
+        drop(token);
         assert_eq!(budget.wait(1, "later").err(), Some("later"));
     }
 

@@ -161,7 +161,7 @@ impl<S: StateMachine, D> Node<S, D> {
                 shared.comes_in_force(version).await?;
                 let cost = shared.cost_of(bytes.len());
                 let (request, answer) = request(bytes, cost);
-                let _place = shared.hand_in_or_wait(cost, request)?;
+                let _token = shared.hand_in_or_wait(cost, request)?;
                 answered(answer.await)
             };
             return late.boxed().right_future();
@@ -174,9 +174,9 @@ impl<S: StateMachine, D> Node<S, D> {
         });
         let late = match handed_in {
             Ok((None, answer)) => return answer.map(answered).left_future(),
-            Ok((Some(place), answer)) => {
+            Ok((Some(token), answer)) => {
                 // A client that waits for room counts as a handle: the node does not stop before.
-                let waiting = (place, self.shared.clone());
+                let waiting = (token, self.shared.clone());
                 answer.inspect(move |_| drop(waiting)).map(answered).boxed()
             }
             Err(refused) => ready(Err(refused)).boxed(),
@@ -264,7 +264,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let ticket = ReadTicket { read, bytes };
         let handed_in = shared.hand_in_or_wait(bytes, Request::Read { level, ticket });
         async move {
-            let _place = handed_in?;
+            let _token = handed_in?;
             match receiver.await {
                 Ok(answer) => answer,
                 Err(_) => Err(shared.ended().await),
