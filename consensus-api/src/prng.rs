@@ -12,9 +12,9 @@ use crate::NodeId;
 /// ```
 /// use quorate_consensus_api::{Prng, NodeId};
 ///
-/// let mut dice = Prng::of(7, NodeId(1));
-/// assert_eq!(dice.roll(), Prng::of(7, NodeId(1)).roll());
-/// assert_ne!(dice.roll(), Prng::of(7, NodeId(2)).roll());
+/// let mut prng = Prng::of(7, NodeId(1));
+/// assert_eq!(prng.roll(), Prng::of(7, NodeId(1)).roll());
+/// assert_ne!(prng.roll(), Prng::of(7, NodeId(2)).roll());
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Prng(pub u64);

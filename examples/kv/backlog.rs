@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::connection::Ending;
+use crate::connection::CloseReason;
 
 /// What each client may leave waiting, whatever the others do. It is not counted.
 pub const OWN_BYTES: usize = 16 << 10;
@@ -91,14 +91,14 @@ impl Waiting {
     /// Hands over as much as the client takes, once it takes something.
     ///
     /// # Errors
-    /// The socket's, or [`Ending::Neglect`].
-    pub async fn hand_over(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), Ending> {
+    /// The socket's, or [`CloseReason::Neglect`].
+    pub async fn hand_over(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), CloseReason> {
         let since = *self.neglected.get_or_insert_with(Instant::now);
         let much = self.bytes.len() >= OWN_BYTES;
         tokio::select! {
             biased;
             written = write(&mut self.bytes, &mut self.is_unflushed, to) => written?,
-            () = self.backlog.exhausted(since + self.backlog.patience), if much => return Err(Ending::Neglect),
+            () = self.backlog.exhausted(since + self.backlog.patience), if much => return Err(CloseReason::Neglect),
         }
         self.neglected = None;
         if self.bytes.is_empty() && self.bytes.capacity() > BATCH_BYTES {
@@ -191,7 +191,7 @@ mod tests {
         first.hand_over(&mut server).await.expect("it takes some");
         let ended =
             timeout(LONG, first.hand_over(&mut server)).await.expect("others have waited for long enough");
-        assert!(matches!(ended, Err(Ending::Neglect)));
+        assert!(matches!(ended, Err(CloseReason::Neglect)));
         drop(first);
         assert_eq!(second.bytes_max(true), OWN_BYTES + 1000);
     }

@@ -62,7 +62,7 @@ enum State {
 
 /// Why a client had to go before it wanted to.
 #[derive(Debug, Error)]
-pub enum Ending {
+pub enum CloseReason {
     #[error(transparent)]
     Lost(#[from] io::Error),
     #[error(
@@ -106,7 +106,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     ///
     /// # Errors
     /// The cause, if the connection did not end in the usual way.
-    pub async fn run(mut self) -> Result<(), Ending> {
+    pub async fn run(mut self) -> Result<(), CloseReason> {
         loop {
             poll_fn(|cx| {
                 self.advance(cx);
@@ -115,7 +115,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             .await;
             let is_done = self.answers.is_empty() && self.pipeline.is_empty() && self.held_back.is_none();
             match self.state {
-                State::Stranger => return Err(Ending::Http),
+                State::Stranger => return Err(CloseReason::Http),
                 State::Finished | State::Leaving if is_done => return Ok(part(self.from, self.to).await?),
                 _ => self.wait().await?,
             }
@@ -208,7 +208,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     }
 
     /// Waits until the client takes answers, for more of them, or for more from the client if there is room for it.
-    async fn wait(&mut self) -> Result<(), Ending> {
+    async fn wait(&mut self) -> Result<(), CloseReason> {
         let (writes, gathers) =
             (!self.answers.is_empty(), self.answers.bytes.len() < self.answers_bytes_max());
         // Without room for another command, enough is read to know whether there is one.

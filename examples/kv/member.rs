@@ -22,7 +22,7 @@ use crate::options::Common;
 use crate::server::serve;
 use crate::sessions;
 use crate::store::Store;
-use crate::sweeper::{Pace, sweep};
+use crate::sweeper::{SweepTiming, sweep};
 use crate::units::is_local;
 
 /// What a member is made of.
@@ -139,7 +139,8 @@ impl Member {
                 _ = status.wait_for(|status| status.stopped.is_some()) => {}
             }
         };
-        let sweeper = spawn(node.supervise("the sweeper of expired keys", sweep(node.clone(), Pace::USUAL)));
+        let sweeper =
+            spawn(node.supervise("the sweeper of expired keys", sweep(node.clone(), SweepTiming::USUAL)));
         let clients =
             serve(listener, encrypted.transpose()?, node.clone(), limits, passwords, stopped).await?;
         sweeper.abort();

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::backlog::Backlog;
-use crate::connection::{Connection, Ending, part};
+use crate::connection::{CloseReason, Connection, part};
 use crate::console;
 use crate::credentials::ListenerTls;
 use crate::handshake::in_turn;
@@ -89,7 +89,7 @@ impl Server {
         }
     }
 
-    fn tell(&self, client: Option<SocketAddr>, ending: &Ending) {
+    fn tell(&self, client: Option<SocketAddr>, ending: &CloseReason) {
         if self.disconnected_told.is_due() {
             self.warn(client, format_args!("was disconnected: {ending}"));
         }
@@ -134,7 +134,7 @@ pub async fn serve(
             Some(_) = clients.join_next() => continue,
             Some(_) = turned_away.join_next() => continue,
             overdue = server.strangers.end_overdue() => {
-                server.tell(Some(overdue), &Ending::Unauthenticated);
+                server.tell(Some(overdue), &CloseReason::Unauthenticated);
                 continue;
             }
         };
@@ -142,7 +142,7 @@ pub async fn serve(
             && clients.len() >= limits.connections_max
             && let Some(oldest) = server.strangers.end_oldest()
         {
-            server.tell(Some(oldest), &Ending::Outnumbered);
+            server.tell(Some(oldest), &CloseReason::Outnumbered);
             clients.join_next().await; // its end at the latest
         }
         match accepted {
@@ -191,7 +191,7 @@ async fn attend(server: Arc<Server>, stream: TcpStream, tls: Option<ListenerTls>
     };
     server.strangers.remove(id);
     match ended {
-        Ok(()) | Err(Ending::Lost(_)) => {}
+        Ok(()) | Err(CloseReason::Lost(_)) => {}
         Err(ending) => server.tell(client, &ending),
     }
 }
@@ -201,10 +201,10 @@ async fn attend_encrypted(
     stream: TcpStream,
     tls: ListenerTls,
     session: Session,
-) -> Result<(), Ending> {
+) -> Result<(), CloseReason> {
     stream.readable().await?; // a silent client takes no turn
     let accepted = in_turn(&server.handshakes, tls.accept(stream)).await;
-    let (stream, _) = accepted.map_err(Ending::Unencrypted)?;
+    let (stream, _) = accepted.map_err(CloseReason::Unencrypted)?;
     if session.permission.is_some() {
         server.strangers.remove(session.id);
     }

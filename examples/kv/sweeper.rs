@@ -12,24 +12,24 @@ use crate::store::Store;
 
 /// How patient a sweeper is.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct SweepTiming {
     /// How often it looks. That costs nothing that others would notice.
     every: Duration,
     /// So long a key may have ended before an entry is written for it.
     due_millis: u64,
 }
 
-impl Pace {
+impl SweepTiming {
     /// An entry clears away all that ended meanwhile: a service at rest writes a few in a minute at most.
     pub const USUAL: Self = Self { every: Duration::from_secs(10), due_millis: 60_000 };
 }
 
 /// Sees to it for as long as the node runs.
-pub async fn sweep(node: Node<Store>, pace: Pace) {
+pub async fn sweep(node: Node<Store>, timing: SweepTiming) {
     loop {
-        sleep(pace.every).await;
+        sleep(timing.every).await;
         let Some(before) = turn(&node.status()) else { continue };
-        let due = LogTime(wall_time().0.saturating_sub(pace.due_millis * (before + 1)));
+        let due = LogTime(wall_time().0.saturating_sub(timing.due_millis * (before + 1)));
         let mut first = first_to_end(&node, due).await;
         while first.is_some() && node.propose(Step::Query(Query::Count).into()).await.is_ok() {
             let next = first_to_end(&node, wall_time()).await;
@@ -74,8 +74,8 @@ mod tests {
         for key in ["a", "b"] {
             nodes[1].propose(short_lived(key).into()).await.expect("a healthy cluster");
         }
-        let pace = Pace { every: Duration::from_millis(5), due_millis: 0 };
-        nodes.iter().for_each(|node| drop(spawn(sweep(node.clone(), pace))));
+        let timing = SweepTiming { every: Duration::from_millis(5), due_millis: 0 };
+        nodes.iter().for_each(|node| drop(spawn(sweep(node.clone(), timing))));
         let held = |node: Node<Store>| async move {
             while node.read_at(ReadLevel::AtLeast(Index::ZERO), |store| store.keys.len()).await != Ok(0) {
                 sleep(Duration::from_millis(5)).await;

@@ -135,7 +135,7 @@ impl SnapshotStorage for MemorySnapshots {
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let newest = lock(&self.0).snapshot.clone();
-        Ok(newest.map(|snapshot| Box::new(Reading(snapshot)) as Box<dyn SnapshotReader>))
+        Ok(newest.map(|snapshot| Box::new(OpenSnapshot(snapshot)) as Box<dyn SnapshotReader>))
     }
 }
 
@@ -160,10 +160,10 @@ impl SnapshotWriter for Writing {
     }
 }
 
-struct Reading(Arc<MemorySnapshot>);
+struct OpenSnapshot(Arc<MemorySnapshot>);
 
 #[async_trait]
-impl SnapshotReader for Reading {
+impl SnapshotReader for OpenSnapshot {
     fn mark(&self) -> &SnapshotMark {
         &self.0.mark
     }

@@ -35,12 +35,12 @@ impl BallotBackoff {
         &self,
         membership: &Membership,
         [owner, node]: [NodeId; 2],
-        dice: &mut Prng,
+        prng: &mut Prng,
     ) -> Duration {
         let place = |node| membership.members().position(|member| member == node).unwrap_or_default();
         let members = membership.members().count();
         let ahead = (place(node) + members).saturating_sub(place(owner) + 1).checked_rem(members);
         let turns = u32::try_from(ahead.unwrap_or_default()).unwrap_or(u32::MAX).saturating_add(2);
-        self.usual.saturating_mul(turns).saturating_add(dice.between(Duration::ZERO, self.usual / 2))
+        self.usual.saturating_mul(turns).saturating_add(prng.between(Duration::ZERO, self.usual / 2))
     }
 }

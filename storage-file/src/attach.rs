@@ -4,7 +4,7 @@ use consensus_api::{Identity, Recovered, StorageError};
 
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
-use crate::recovery::{LastSegment, Recovery};
+use crate::recovery::{LastSegment, RecoveredLog};
 use crate::segment::{self, UNFINISHED};
 use crate::snapshots;
 use crate::spare;
@@ -19,7 +19,7 @@ pub(crate) fn attach(
 ) -> Result<(Writer, Recovered), StorageError> {
     let folder = resources.folder.clone();
     let Validated { store, is_substitute, recovery } = validation::validate(&*folder, identity, config)?;
-    let Recovery { outline, extents, segments, spares, last, notes } = recovery;
+    let RecoveredLog { outline, extents, segments, spares, last, notes } = recovery;
     settle(&*folder, &last)?;
     let ready = spares.first().map(|seq| spare::adopt(&*folder, *seq, resources.segment_bytes));
     let ready = ready.transpose()?.flatten();

@@ -14,7 +14,7 @@ use crate::identity::{self, Owner};
 use crate::log::LOCK;
 use crate::read_only::ReadOnlyFolder;
 use crate::reader;
-use crate::recovery::{self, Recovery};
+use crate::recovery::{self, RecoveredLog};
 use crate::scan::{Scan, Stop};
 use crate::segment::{self, Segment};
 use crate::snapshots;
@@ -206,7 +206,7 @@ fn is_of_a_log(name: &str) -> bool {
 struct Found {
     owner: Owner,
     copied: Option<StorageError>,
-    recovery: Recovery,
+    recovery: RecoveredLog,
 }
 
 fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, StorageError> {

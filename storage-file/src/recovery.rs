@@ -17,7 +17,7 @@ use crate::extents::Extents;
 use crate::segment::{self, REMEDY, Segment};
 
 /// The content of a log, and where to continue it.
-pub(crate) struct Recovery {
+pub(crate) struct RecoveredLog {
     pub(crate) outline: LogSummary,
     pub(crate) extents: Extents,
     /// The segments in use, oldest first.
@@ -63,7 +63,7 @@ pub(crate) fn recover(
     threads: usize,
     snapshot: Option<&SnapshotMark>,
     progress: &mut dyn FnMut(u64),
-) -> Result<Recovery, StorageError> {
+) -> Result<RecoveredLog, StorageError> {
     let (segments, spares) = open_all(folder, store)?;
     let mut outline = LogSummary::default();
     let mut extents = Extents::default();
@@ -96,7 +96,7 @@ pub(crate) fn recover(
         let problem = format!("it is missing, though segment {:016x} needs it", last.segment.header.seq);
         return Err(missing(folder, first - 1, &problem));
     }
-    Ok(Recovery { outline, extents, segments: segments.into(), spares, last, notes })
+    Ok(RecoveredLog { outline, extents, segments: segments.into(), spares, last, notes })
 }
 
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);

@@ -37,7 +37,7 @@ struct State {
     locks: BTreeMap<PathBuf, u64>,
     /// Counts crashes and restarts: handles from before the last one are invalid.
     restarts: u64,
-    dice: Prng,
+    prng: Prng,
     counts: Counts,
     faults: Faults,
     has_power: bool,
@@ -73,7 +73,7 @@ pub struct Faults {
 impl SimulatedDisk {
     /// An empty disk. All its randomness follows from `seed`.
     pub fn new(seed: u64) -> Self {
-        let state = State { dice: Prng(seed), has_power: true, ..State::default() };
+        let state = State { prng: Prng(seed), has_power: true, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -106,10 +106,10 @@ impl SimulatedDisk {
         let mut state = self.state();
         let state = &mut *state;
         for file in &mut state.files {
-            file.crash(&mut state.dice);
+            file.crash(&mut state.prng);
         }
         for names in state.folders.values_mut() {
-            names.crash(&mut state.dice, state.volume.renumbers);
+            names.crash(&mut state.prng, state.volume.renumbers);
         }
         state.restart();
     }
@@ -126,7 +126,7 @@ impl SimulatedDisk {
         let forked = State {
             files: state.files.clone(),
             folders: state.folders.clone(),
-            dice: Prng(seed),
+            prng: Prng(seed),
             has_power: true,
             volume: state.volume,
             ..State::default()

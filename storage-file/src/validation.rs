@@ -10,7 +10,7 @@ use crate::disk::Folder;
 use crate::identity;
 use crate::operation;
 use crate::reader;
-use crate::recovery::{self, Recovery};
+use crate::recovery::{self, RecoveredLog};
 use crate::segment::{self, REMEDY, Segment};
 use crate::snapshots;
 use crate::window::Window;
@@ -74,7 +74,7 @@ pub(crate) struct Validated {
     pub(crate) store: StoreId,
     /// It replaced a refused one.
     pub(crate) is_substitute: bool,
-    pub(crate) recovery: Recovery,
+    pub(crate) recovery: RecoveredLog,
 }
 
 /// Finds or creates the log in `folder`. Changes nothing if the log is refused.

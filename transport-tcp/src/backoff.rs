@@ -11,13 +11,13 @@ pub(crate) struct Backoff {
     min: Duration,
     max: Duration,
     bound: Duration,
-    dice: Prng,
+    prng: Prng,
 }
 
 impl Backoff {
     /// Equal seeds give equal waits.
     pub(crate) fn new(min: Duration, max: Duration, seed: u64) -> Self {
-        Self { min, max, bound: min, dice: Prng(seed) }
+        Self { min, max, bound: min, prng: Prng(seed) }
     }
 
     pub(crate) fn wait(&mut self) -> Duration {
@@ -33,7 +33,7 @@ impl Backoff {
 
     /// A number from 0 to 1.
     fn draw(&mut self) -> f64 {
-        f64::from(self.dice.roll() as u32) / f64::from(u32::MAX)
+        f64::from(self.prng.roll() as u32) / f64::from(u32::MAX)
     }
 }
 

@@ -26,7 +26,7 @@ impl Wake for Unpark {
 }
 
 /// Waits for a future. Blocks the thread, which must not belong to a runtime: the future may need it.
-pub(crate) fn wait<F: Future>(future: F) -> F::Output {
+pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
     loop {
@@ -37,8 +37,8 @@ pub(crate) fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// As [`wait`], but no longer than `timeout`.
-pub(crate) fn wait_until<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
+/// As [`block_on`], but no longer than `timeout`.
+pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let (began, waker) = (Instant::now(), Waker::from(Arc::new(Unpark(thread::current()))));
     let mut future = pin!(future);
     loop {
@@ -145,7 +145,7 @@ pub(crate) fn wait_for<T>(
     owner: &mut Owner,
     future: impl Future<Output = Result<T, StorageError>>,
 ) -> Result<T, StorageError> {
-    match wait(select(pin!(owner.changed()), pin!(future))) {
+    match block_on(select(pin!(owner.changed()), pin!(future))) {
         Either::Left(_) => Err(StorageError::Unsupported { what: "its node is gone" }),
         Either::Right((done, _)) => done,
     }

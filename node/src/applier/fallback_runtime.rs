@@ -9,7 +9,7 @@ use consensus_api::Failure;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use crate::applier::block_on::{wait, wait_until};
+use crate::applier::block_on::{block_on, block_on_timeout};
 
 /// How long a start waits for a storage that may need this very thread, before it asks again on another runtime.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -46,14 +46,14 @@ impl FallbackRuntime {
     /// [`Failure`] when the storage does not answer while this thread waits.
     pub(crate) fn wait<F: Future>(&self, ask: impl Fn() -> F) -> Result<F::Output, Failure> {
         if !self.is_needed {
-            return Ok(wait(ask()));
+            return Ok(block_on(ask()));
         }
         if self.started.get().is_none()
-            && let Some(answer) = wait_until(ask(), TIMEOUT)
+            && let Some(answer) = block_on_timeout(ask(), TIMEOUT)
         {
             return Ok(answer);
         }
-        self.within(|| wait_until(ask(), TIMEOUT_MAX))?.ok_or_else(|| Failure(NEVER.to_owned()))
+        self.within(|| block_on_timeout(ask(), TIMEOUT_MAX))?.ok_or_else(|| Failure(NEVER.to_owned()))
     }
 
     /// Runs work that waits for the storage, and cannot be repeated.

@@ -8,7 +8,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;
 
-use crate::applier::block_on::{beside, wait};
+use crate::applier::block_on::{beside, block_on};
 use crate::applier::placement::COMMANDS_MAX;
 use crate::applier::worker::{ApplyWorkOf, Feedback, Work, Worker};
 use crate::handle::ticket::ReadTicket;
@@ -184,7 +184,7 @@ fn run<S: StateMachine>(
     }
     feedback.extend(worked.err().map(panicked));
     report(&mut feedback);
-    wait(worker.written());
+    block_on(worker.written());
     drop(worker);
     drop(home);
 }

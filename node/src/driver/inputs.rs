@@ -50,7 +50,7 @@ struct Sources {
 }
 
 /// The most events of one kind that are taken in per round.
-const INTAKE_MAX: usize = 1024;
+const INPUTS_MAX: usize = 1024;
 
 impl<S: StateMachine> Inputs<S> {
     pub(crate) fn new(
@@ -120,7 +120,7 @@ impl<S: StateMachine> Inputs<S> {
     ) -> bool {
         let was_abandoned = self.abandoned;
         self.poll_handles();
-        while self.arrivals.len() < INTAKE_MAX
+        while self.arrivals.len() < INPUTS_MAX
             && let Some(transport) = &mut transport
             && let Poll::Ready(arrival) = self.readiness.transport.ask(|cx| transport.poll_arrival(cx))
         {
@@ -160,7 +160,7 @@ impl<S: StateMachine> Inputs<S> {
         }
         let requests = &mut self.requests;
         let came =
-            self.readiness.handles.ask(|cx| self.from_handles.poll_recv_many(cx, requests, INTAKE_MAX));
+            self.readiness.handles.ask(|cx| self.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
         self.abandoned = came == Poll::Ready(0);
     }
 
@@ -192,7 +192,7 @@ impl<S: StateMachine> Drop for Inputs<S> {
 
 fn poll_many<M>(from: &mut UnboundedReceiver<M>, source: &mut Readiness, came: &mut Vec<M>) {
     // A sender that is gone is noticed by other means, sooner or later.
-    let _ = source.ask(|cx| match from.poll_recv_many(cx, came, INTAKE_MAX) {
+    let _ = source.ask(|cx| match from.poll_recv_many(cx, came, INPUTS_MAX) {
         Poll::Ready(1..) => Poll::Ready(()),
         _ => Poll::Pending,
     });

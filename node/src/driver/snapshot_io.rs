@@ -178,7 +178,7 @@ mod tests {
     use consensus_api::{Generation, LogStorage, Membership};
 
     use super::*;
-    use crate::applier::block_on::wait;
+    use crate::applier::block_on::block_on;
     use crate::memory_log::MemoryLog;
 
     /// The header of a piece, without the members: kind, total, offset, index and generation.
@@ -195,15 +195,15 @@ mod tests {
             let members = membership.encode().len();
             let mark = SnapshotMark { index: Index(9), generation: Generation::ZERO, membership };
             let snapshots: Arc<dyn SnapshotStorage> = MemoryLog::new().snapshots().into();
-            let mut writer = wait(snapshots.begin(&mark)).unwrap();
+            let mut writer = block_on(snapshots.begin(&mark)).unwrap();
             for _ in 0..3 {
-                wait(writer.append(Bytes::from(vec![7; SNAPSHOT_CHUNK_BYTES_MAX]))).unwrap();
+                block_on(writer.append(Bytes::from(vec![7; SNAPSHOT_CHUNK_BYTES_MAX]))).unwrap();
             }
-            wait(writer.finish()).unwrap();
+            block_on(writer.finish()).unwrap();
             let (sending, receiving) = (BTreeMap::new(), BTreeMap::new());
             let mut chunks =
                 Chunks { snapshots, frame_bytes_max: frame_bytes_max - 1024, sending, receiving };
-            let piece = wait(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
+            let piece = block_on(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
             assert!(!piece.bytes.is_empty());
             assert!(piece.bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX);
             let frame = HEAD_BYTES + members + piece.bytes.len();

@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender,
 pub(crate) struct Budget<T> {
     bytes_max: usize,
     taken: AtomicUsize,
-    queue: Mutex<Queue<T>>,
+    queue: Mutex<WaitQueue<T>>,
     /// Length of `waiting`, readable without the lock. A waiter stores it, then looks for room; a releaser frees room, then loads it. With
     /// `SeqCst` at least one sees the other, so no wake-up is lost.
     queued: AtomicUsize,
@@ -25,7 +25,7 @@ pub(crate) struct Budget<T> {
 }
 
 /// First come, first served.
-struct Queue<T> {
+struct WaitQueue<T> {
     /// With the bytes that each will take.
     waiting: BTreeMap<u64, (usize, T)>,
     last_number: u64,
@@ -39,7 +39,7 @@ impl<T> Budget<T> {
         let budget = Self {
             bytes_max,
             taken: AtomicUsize::new(0),
-            queue: Mutex::new(Queue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
+            queue: Mutex::new(WaitQueue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
             queued: AtomicUsize::new(0),
             requests: requests.downgrade(),
         };
@@ -47,7 +47,7 @@ impl<T> Budget<T> {
     }
 
     /// No request is dropped while this is held: that runs code of its author, which may come here itself.
-    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
+    fn lock(&self) -> MutexGuard<'_, WaitQueue<T>> {
         // Every change is complete before anything can panic.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -87,7 +87,7 @@ impl<T> Budget<T> {
     }
 
     /// Hands waiting requests to the node, as far as there is room.
-    fn serve(&self, mut queue: MutexGuard<'_, Queue<T>>) {
+    fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>) {
         let (requests, mut unsent) = (self.requests.upgrade(), Vec::new());
         while let Some(next) = queue.waiting.first_entry()
             && self.take(next.get().0)

@@ -7,7 +7,7 @@ use consensus_api::{
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError, StoreId, WriteSeq,
 };
 
-use crate::applier::block_on::{beside, wait};
+use crate::applier::block_on::{beside, block_on};
 
 /// Begins the new log of `node` for the engine `New`, with the newest snapshot in the log of `exporter`, which the engine `Old` has
 /// written. The old log is only read. Returns the last entry covered.
@@ -25,7 +25,7 @@ pub async fn change_engine<Old: Engine, New: Engine>(
 ) -> Result<Index, StartError> {
     let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName { name: cluster.to_owned() })?;
     let node = new.0;
-    let moved = beside(move || wait(copy::<Old, New>(cluster, old, new))).await;
+    let moved = beside(move || block_on(copy::<Old, New>(cluster, old, new))).await;
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 

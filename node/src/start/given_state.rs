@@ -63,24 +63,24 @@ pub(crate) fn summary<S: StateMachine>(machine: &S) -> Option<GivenState> {
         return None;
     }
     let state = catch_panic(|| Ok(machine.snapshot_at(0))).ok()?;
-    let mut sum = Sum::default();
+    let mut sum = Checksum::default();
     catch_panic(|| Ok(state.write_to(&mut sum)?)).ok()?;
     Some(if sum.is_blank { GivenState::default() } else { sum.state })
 }
 
 /// Sums up what is written, in any order: a hash map has another order on each node.
-struct Sum {
+struct Checksum {
     state: GivenState,
     is_blank: bool,
 }
 
-impl Default for Sum {
+impl Default for Checksum {
     fn default() -> Self {
         Self { state: GivenState::default(), is_blank: true }
     }
 }
 
-impl Write for Sum {
+impl Write for Checksum {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sum = &mut self.state.sum;
         for byte in bytes {

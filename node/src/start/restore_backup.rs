@@ -16,7 +16,7 @@ use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
 use crate::applier::Applier;
-use crate::applier::block_on::{Owner, beside, wait};
+use crate::applier::block_on::{Owner, beside, block_on};
 use crate::backup::format::BackupReader;
 use crate::backup::{BackupError, BackupInfo};
 use crate::cluster_version::ClusterVersion;
@@ -71,11 +71,11 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
         // Lower than every generation of the new cluster.
         let (index, generation) = (backup.info.index, Generation::ZERO);
         let mark = SnapshotMark { index, generation, membership: initial_members };
-        wait(attach_empty::<E>(&name, node, &mut new))?;
-        let copy = wait(new.snapshots().begin(&mark))?;
+        block_on(attach_empty::<E>(&name, node, &mut new))?;
+        let copy = block_on(new.snapshots().begin(&mark))?;
         let copying = Copying { backup, copy, owner, chunk: Bytes::new(), failed: None };
         let machine = copying.restore(machine, mark.clone())?;
-        wait(begin_with(&mut new, mark))?;
+        block_on(begin_with(&mut new, mark))?;
         Ok(machine)
     };
     beside(restore).await.map_err(|failure| refuse(node, failure.0))?
@@ -131,14 +131,14 @@ impl<R: AsyncRead + Unpin> Copying<R> {
         restored.map_err(|failure| unfit::<S>(&self.backup.info, failure))?;
         // The state machine may know where its state ends, and not read up to the end of the backup.
         while self.advance()? {}
-        wait(self.copy.finish())?;
+        block_on(self.copy.finish())?;
         Ok(applier.into_machine())
     }
 
     /// Reads the next chunk, if there is one.
     fn advance(&mut self) -> Result<bool, BackupError> {
         let Some(chunk) = unless_abandoned(&mut self.owner, self.backup.chunk())? else { return Ok(false) };
-        wait(self.copy.append(chunk.clone()))?;
+        block_on(self.copy.append(chunk.clone()))?;
         self.chunk = chunk;
         Ok(true)
     }
@@ -164,7 +164,7 @@ fn unless_abandoned<T>(
     owner: &mut Owner,
     read: impl Future<Output = Result<T, BackupError>>,
 ) -> Result<T, BackupError> {
-    match wait(select(pin!(owner.changed()), pin!(read))) {
+    match block_on(select(pin!(owner.changed()), pin!(read))) {
         Either::Left(_) => {
             Err(BackupError::Io { bytes: 0, source: Arc::new(io::ErrorKind::Interrupted.into()) })
         }

@@ -18,7 +18,7 @@ use consensus_api::{
 use tokio::sync::watch;
 
 use crate::applier::Applier;
-use crate::applier::block_on::{WriteSnapshot, beside, wait};
+use crate::applier::block_on::{WriteSnapshot, beside, block_on};
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::worker::restore;
 use crate::message::admin_request::on_any_disk;
@@ -61,7 +61,9 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// [`StartError`] when the log is another's or is damaged, or when the snapshot that it continues is missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
         let (node, name) = (node.into(), name_of(cluster)?);
-        beside(move || wait(Self::read(name, node, log))).await.map_err(|failure| refuse(node, failure.0))?
+        beside(move || block_on(Self::read(name, node, log)))
+            .await
+            .map_err(|failure| refuse(node, failure.0))?
     }
 
     async fn read(name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
@@ -158,14 +160,14 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         let mark =
             SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
         let found = move || {
-            wait(attach_empty::<E>(&name, node, &mut new))?;
+            block_on(attach_empty::<E>(&name, node, &mut new))?;
             let applier = held.state(machine)?;
             let point = applier.snapshot().map_err(|failure| refuse(held.node, failure.0))?;
             let (_owner, owned) = watch::channel(());
-            let mut copy = WriteSnapshot::new(wait(new.snapshots().begin(&mark))?, owned);
+            let mut copy = WriteSnapshot::new(block_on(new.snapshots().begin(&mark))?, owned);
             point.write_to(&mut copy).map_err(|error| refuse(node, format!("its snapshot: {error}")))?;
             copy.finish()?;
-            wait(begin_with(&mut new, mark))?;
+            block_on(begin_with(&mut new, mark))?;
             Ok(applier.into_machine())
         };
         beside(found).await.map_err(|failure| refuse(node, failure.0))?
@@ -241,7 +243,7 @@ impl<R: LogReader> Held<R> {
         }
         while applier.applied() < self.last {
             let range = applier.applied().next()..self.last.next();
-            let entries = wait(self.reader.read(range, READ_BYTES))?;
+            let entries = block_on(self.reader.read(range, READ_BYTES))?;
             if entries.is_empty() {
                 let missing = applier.applied().next();
                 return Err(refuse(self.node, format!("entry {missing} is gone from it")));

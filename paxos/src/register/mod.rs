@@ -94,7 +94,7 @@ pub struct Registers {
     times: Timeouts,
     now: Time,
     backoff: BallotBackoff,
-    dice: Prng,
+    prng: Prng,
 }
 
 /// A fingerprint of the protocol's state: without times, random numbers, and how often the journal was written.
@@ -145,8 +145,8 @@ impl Registers {
             membership = membership.with_member_info_of(&mark.membership);
         }
         let admission = Admission::of(store, outline.hard_state.as_ref(), (now, now + times.deadline))?;
-        let mut dice = Prng::of(seed, node);
-        let looks = dice.roll();
+        let mut prng = Prng::of(seed, node);
+        let looks = prng.roll();
         Ok(Self {
             node,
             membership,
@@ -160,7 +160,7 @@ impl Registers {
             times,
             now,
             backoff: BallotBackoff::new(times.retry_after),
-            dice,
+            prng,
         })
     }
 

@@ -337,7 +337,7 @@ impl Registers {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.lost) = (Stage::Idle, true);
         self.backoff.learn(task.begun.take().map_or(Duration::ZERO, |begun| self.now.since(begun)));
-        task.due = self.now + self.backoff.wait(&self.membership, [member, self.node], &mut self.dice);
+        task.due = self.now + self.backoff.wait(&self.membership, [member, self.node], &mut self.prng);
     }
 
     /// Ends requests that have waited for too long.

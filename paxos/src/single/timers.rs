@@ -24,12 +24,12 @@ pub(super) struct Timers {
     /// When this member's ballot under way began, until a value of it was chosen.
     pub(super) begun: Option<Time>,
     backoff: BallotBackoff,
-    dice: Prng,
+    prng: Prng,
 }
 
 impl Timers {
     pub(super) fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
-        let (backoff, dice) = (BallotBackoff::new(timing.heartbeat), Prng::of(seed, node));
+        let (backoff, prng) = (BallotBackoff::new(timing.heartbeat), Prng::of(seed, node));
         Self {
             timing,
             now,
@@ -39,12 +39,12 @@ impl Timers {
             finish: Time::MAX,
             begun: None,
             backoff,
-            dice,
+            prng,
         }
     }
 
     pub(super) fn roll(&mut self) -> u64 {
-        self.dice.roll()
+        self.prng.roll()
     }
 
     /// A ballot of this member begins, with phase 1.
@@ -64,9 +64,9 @@ impl Timers {
     pub(super) fn draw_finish(&mut self, is_needed: bool) {
         let timing = self.timing;
         let wait = if is_needed {
-            self.dice.between(timing.heartbeat / 4, timing.heartbeat)
+            self.prng.between(timing.heartbeat / 4, timing.heartbeat)
         } else {
-            self.dice.between(timing.election_timeout_min, timing.election_timeout_max)
+            self.prng.between(timing.election_timeout_min, timing.election_timeout_max)
         };
         self.finish = self.finish.min(self.now + wait);
     }
@@ -75,8 +75,8 @@ impl Timers {
 impl Paxos {
     /// Lets another member have its turn.
     pub(super) fn back_off_for(&mut self, member: NodeId) {
-        let Timers { now, begun, backoff, dice, .. } = &mut self.timers;
+        let Timers { now, begun, backoff, prng, .. } = &mut self.timers;
         backoff.learn(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));
-        self.timers.not_before = *now + backoff.wait(&self.membership, [member, self.node], dice);
+        self.timers.not_before = *now + backoff.wait(&self.membership, [member, self.node], prng);
     }
 }

@@ -279,24 +279,24 @@ fn a_held_promise_is_not_sent_once_a_higher_one_was_made() {
 fn no_crash_forgets_what_was_sent() {
     let (mut promises, mut acceptances) = (0, 0);
     for seed in 0..40 {
-        let (mut bench, mut dice) = (Bench::new(), Prng::of(seed, US));
+        let (mut bench, mut prng) = (Bench::new(), Prng::of(seed, US));
         for _ in 0..150 {
-            let (key, from) = (["a", "b", "c"][dice.below(3) as usize], 2 + dice.below(2));
-            let round = 1 + dice.below(12);
-            match dice.below(6) {
+            let (key, from) = (["a", "b", "c"][prng.below(3) as usize], 2 + prng.below(2));
+            let round = 1 + prng.below(12);
+            match prng.below(6) {
                 0 => drop(bench.put(key)),
                 1 => bench.shared.arrives(from, key, round, Body::Prepare),
                 2 => bench.shared.arrives(from, key, round, Body::Accept(State::default())),
                 3 => {
                     // Another keeper agrees to whatever this one asks for.
                     let ballot = bench.driver.core.cell(key.as_bytes()).map(|(promised, _)| promised);
-                    let body = if dice.below(2) == 0 { Body::Promise(None) } else { Body::Accepted };
+                    let body = if prng.below(2) == 0 { Body::Promise(None) } else { Body::Accepted };
                     let answer = frame(from, key, ballot.unwrap_or_default(), body);
                     bench.shared.lock().arrivals.push(answer);
                 }
                 4 => {
                     let mut surroundings = bench.shared.lock();
-                    surroundings.now = surroundings.now + Duration::from_millis(dice.below(200));
+                    surroundings.now = surroundings.now + Duration::from_millis(prng.below(200));
                 }
                 _ => {
                     let mut surroundings = bench.shared.lock();

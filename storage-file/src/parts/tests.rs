@@ -18,40 +18,40 @@ use crate::segment::Segment;
 use crate::simulated::SimulatedDisk;
 
 /// A random entry.
-fn entry(index: u64, dice: &mut Prng, generation: Generation) -> Entry {
-    let (kind, body) = if dice.below(9) == 0 {
+fn entry(index: u64, prng: &mut Prng, generation: Generation) -> Entry {
+    let (kind, body) = if prng.below(9) == 0 {
         (EntryKind::Membership, Membership::of_voters([NodeId(1), NodeId(2 + index)]).unwrap().encode())
     } else {
         // Some are longer than the largest extent.
-        let bytes = if dice.below(12) == 0 { 7_000 + dice.below(13_000) } else { dice.below(300) };
+        let bytes = if prng.below(12) == 0 { 7_000 + prng.below(13_000) } else { prng.below(300) };
         let mut body = BytesMut::new();
         Commands::push(&mut body, &vec![7; bytes as usize]).unwrap();
         (EntryKind::Commands, body.freeze())
     };
     let count = u32::from(kind == EntryKind::Commands);
-    let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(1000 + dice.below(3)), body);
+    let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(1000 + prng.below(3)), body);
     (entry.index, entry.generation) = (Index(index), generation);
     entry
 }
 
 /// A batch that no engine would write: entries with rising, falling, repeated and skipped indices, or below the compacted ones, mixed
 /// with other operations.
-fn ops(dice: &mut Prng, last: &mut u64) -> Vec<Op> {
+fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
     let mut ops = Vec::new();
-    for _ in 0..dice.below(6) {
-        let generation = Generation::new(dice.below(3), NodeId(1));
-        match dice.below(8) {
-            0 => ops.push(Op::TruncateFrom(Index(last.saturating_sub(dice.below(6))))),
-            1 => ops.push(Op::Compact { upto: Index(last.saturating_sub(dice.below(30))), generation }),
+    for _ in 0..prng.below(6) {
+        let generation = Generation::new(prng.below(3), NodeId(1));
+        match prng.below(8) {
+            0 => ops.push(Op::TruncateFrom(Index(last.saturating_sub(prng.below(6))))),
+            1 => ops.push(Op::Compact { upto: Index(last.saturating_sub(prng.below(30))), generation }),
             2 => ops.push(Op::HardState(Bytes::from_static(b"a vote"))),
             3 => ops.push(Op::Watermark(Index(*last))),
-            4 => *last = (*last + 10).saturating_sub(dice.below(20)),
-            5 => *last = last.saturating_sub(dice.below(3)),
+            4 => *last = (*last + 10).saturating_sub(prng.below(20)),
+            5 => *last = last.saturating_sub(prng.below(3)),
             _ => {}
         }
-        for _ in 0..dice.below(12) {
+        for _ in 0..prng.below(12) {
             *last += 1;
-            ops.push(Op::Put(entry(*last, dice, generation)));
+            ops.push(Op::Put(entry(*last, prng, generation)));
         }
     }
     ops
@@ -108,17 +108,17 @@ fn read_all(extents: &Extents) -> Vec<Entry> {
 #[test]
 fn in_parts_or_one_by_one_the_log_is_the_same() {
     for seed in 0..40 {
-        let (mut dice, mut last) = (Prng(seed), start(seed));
+        let (mut prng, mut last) = (Prng(seed), start(seed));
         let (mut written, mut apart) = (Written::new(1), Written::new(1));
         let (mut one_by_one, mut in_parts) = (LogSummary::default(), LogSummary::default());
         let (mut extents_one_by_one, mut extents) = (Extents::default(), Extents::default());
         let mut model: BTreeMap<Index, Entry> = BTreeMap::new();
         for number in 0..40 {
-            if dice.below(12) == 0 {
+            if prng.below(12) == 0 {
                 (written, apart) = (Written::new(2 + number), Written::new(2 + number));
             }
-            let ops = ops(&mut dice, &mut last);
-            let body_at = written.write(&ops, 8 * dice.below(70) as usize);
+            let ops = ops(&mut prng, &mut last);
+            let body_at = written.write(&ops, 8 * prng.below(70) as usize);
             put_one_by_one(&ops, &mut apart, &mut extents_one_by_one);
             let (mut parts, mut body, mut bytes, mut rest) =
                 (Vec::new(), Body::default(), Vec::new(), &ops[..]);

@@ -47,19 +47,19 @@ impl Contents {
         }
     }
 
-    pub(super) fn crash(&mut self, dice: &mut Prng) {
+    pub(super) fn crash(&mut self, prng: &mut Prng) {
         let mut len = self.durable.len();
-        if len != self.now.len() && dice.roll().is_multiple_of(2) {
+        if len != self.now.len() && prng.roll().is_multiple_of(2) {
             len = self.now.len();
         }
         self.durable.resize(len, 0);
         // All sectors, none, or each at random: pure chance would make the two extremes too rare.
-        let mood = dice.roll() % 4;
+        let mood = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
             let start = sector * SECTOR_BYTES;
-            let survives = mood == 0 || (mood > 1 && dice.roll().is_multiple_of(2));
+            let survives = mood == 0 || (mood > 1 && prng.roll().is_multiple_of(2));
             if survives && start < len {
-                let last = if mood == 0 { versions.len() - 1 } else { dice.roll() as usize % versions.len() };
+                let last = if mood == 0 { versions.len() - 1 } else { prng.roll() as usize % versions.len() };
                 let version = &versions[last];
                 let end = len.min(start + version.len());
                 self.durable[start..end].copy_from_slice(&version[..end - start]);

@@ -111,8 +111,8 @@ impl Folder for SimulatedFolder {
     }
 
     fn random(&self) -> io::Result<u128> {
-        let dice = &mut self.disk.state().dice;
-        Ok(u128::from(dice.roll()) << 64 | u128::from(dice.roll()))
+        let prng = &mut self.disk.state().prng;
+        Ok(u128::from(prng.roll()) << 64 | u128::from(prng.roll()))
     }
 }
 

@@ -36,13 +36,13 @@ impl Names {
     }
 
     /// Keeps or loses each change since the last sync, at random. If `loses_replaced`, a file that replaces another may be lost with it.
-    pub(super) fn crash(&mut self, dice: &mut Prng, loses_replaced: bool) {
+    pub(super) fn crash(&mut self, prng: &mut Prng, loses_replaced: bool) {
         for change in std::mem::take(&mut self.unsynced) {
-            if !dice.roll().is_multiple_of(2) {
+            if !prng.roll().is_multiple_of(2) {
                 continue;
             }
             let replaced = change.apply(&mut self.durable);
-            if let Some(name) = replaced.filter(|_| loses_replaced && dice.roll().is_multiple_of(2)) {
+            if let Some(name) = replaced.filter(|_| loses_replaced && prng.roll().is_multiple_of(2)) {
                 self.durable.remove(name);
             }
         }

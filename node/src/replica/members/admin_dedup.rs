@@ -15,11 +15,11 @@ const REMEMBERED_MAX: usize = 128;
 
 /// Admin requests by the node that handed them over, and its incarnation.
 #[derive(Debug, Default)]
-pub(crate) struct AdminDedup(PerIncarnation<Remembered>);
+pub(crate) struct AdminDedup(PerIncarnation<RecentRequests>);
 
 /// The admin requests of one incarnation of a node.
 #[derive(Debug, Default)]
-struct Remembered {
+struct RecentRequests {
     /// The outcome of each; `None` while it is under way.
     ends: BTreeMap<u64, Option<AdminOutcome>>,
     /// Up to this sequence, a request that is not among `ends` may or may not have been taken.
@@ -60,7 +60,7 @@ impl AdminDedup {
     }
 }
 
-impl Remembered {
+impl RecentRequests {
     fn insert(&mut self, sequence: u64, end: Option<AdminOutcome>) {
         self.ends.insert(sequence, end);
         if self.ends.len() > REMEMBERED_MAX {

@@ -32,7 +32,7 @@ const WAITING_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct AdminRequests {
     sequence: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingRequest>,
     /// What other nodes handed to this one.
     dedup: AdminDedup,
     /// Backoff after a refusal that is temporary.
@@ -46,7 +46,7 @@ pub(crate) struct AdminRequests {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRequest {
     ticket: u64,
     request: AdminRequest,
     /// The change takes place even if too few voters answer.
@@ -108,7 +108,7 @@ impl AdminRequests {
     fn again(&mut self, sequence: u64, not_before: Time) {
         if let Some(waiting) = self.waiting.remove(&sequence) {
             let sequence = self.next_sequence(waiting.is_forced);
-            self.waiting.insert(sequence, Waiting { handed: None, orphaned: false, ..waiting });
+            self.waiting.insert(sequence, PendingRequest { handed: None, orphaned: false, ..waiting });
             self.pause = Pause::until(not_before);
         }
     }
@@ -148,7 +148,7 @@ impl AdminRequests {
             AdminRequest::Transfer { .. } => cx.options.request_deadline,
             _ => cx.options.change_deadline,
         };
-        let waiting = Waiting {
+        let waiting = PendingRequest {
             ticket,
             request,
             is_forced,
@@ -272,7 +272,7 @@ impl AdminRequests {
     }
 }
 
-impl Waiting {
+impl PendingRequest {
     /// Why it ends without an answer: for this reason its outcome is unknown if the leader has it, and otherwise it had none.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
         if self.handed.is_some() { Error::OutcomeUnknown { reason } } else { otherwise.clone() }

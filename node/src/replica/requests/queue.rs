@@ -316,23 +316,23 @@ mod tests {
         QueuedCommand::Batch(count, body.freeze())
     }
 
-    fn portions(bytes_max: usize, wanted: Vec<QueuedCommand>) -> Vec<(u32, usize, Vec<usize>)> {
+    fn batches(bytes_max: usize, wanted: Vec<QueuedCommand>) -> Vec<(u32, usize, Vec<usize>)> {
         let mut queue = Queue::new();
         for (ticket, wanted) in wanted.into_iter().enumerate() {
             queue.push(wanted, ticket, Time::ZERO);
         }
-        let portions = std::iter::from_fn(|| queue.next(bytes_max));
-        let portions = portions.map(|it| (it.count, it.body.len(), it.tickets)).collect();
+        let batches = std::iter::from_fn(|| queue.next(bytes_max));
+        let batches = batches.map(|it| (it.count, it.body.len(), it.tickets)).collect();
         assert_eq!((queue.bytes, queue.is_empty()), (0, true));
-        portions
+        batches
     }
 
     #[test]
     fn what_has_room_goes_together_and_a_batch_stays_whole() {
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
-        assert_eq!(portions(1000, queued), [(7, 70, vec![0, 1, 2, 3])]);
+        assert_eq!(batches(1000, queued), [(7, 70, vec![0, 1, 2, 3])]);
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
-        assert_eq!(portions(40, queued), [(3, 30, vec![0, 1]), (4, 40, vec![2, 3])]);
+        assert_eq!(batches(40, queued), [(3, 30, vec![0, 1]), (4, 40, vec![2, 3])]);
     }
 
     #[test]
@@ -342,9 +342,9 @@ mod tests {
         let (bytes, at) = (body.clone(), body.as_ptr());
         let mut queue = Queue::new();
         queue.push(alone, 0, Time::ZERO);
-        let portion = queue.next(5).expect("something is queued");
-        assert_eq!((portion.count, &portion.body, portion.body.as_ptr()), (2, &bytes, at));
-        assert_eq!((portion.tickets, queue.bytes, queue.is_empty()), (vec![0], 0, true));
+        let proposed = queue.next(5).expect("something is queued");
+        assert_eq!((proposed.count, &proposed.body, proposed.body.as_ptr()), (2, &bytes, at));
+        assert_eq!((proposed.tickets, queue.bytes, queue.is_empty()), (vec![0], 0, true));
     }
 
     #[test]
@@ -358,14 +358,14 @@ mod tests {
     #[test]
     fn what_is_larger_than_an_entry_goes_alone() {
         let queued = vec![command(6), batch(5, 6), command(6)];
-        assert_eq!(portions(20, queued), [(1, 10, vec![0]), (5, 50, vec![1]), (1, 10, vec![2])]);
+        assert_eq!(batches(20, queued), [(1, 10, vec![0]), (5, 50, vec![1]), (1, 10, vec![2])]);
     }
 
     #[test]
     fn what_came_in_a_session_has_entries_of_its_own() {
         let op = || Box::new(SessionOp::Open { idle_max_ms: 5 });
         let queued = vec![command(6), QueuedCommand::InSession(op(), Bytes::new()), batch(1, 6)];
-        let tickets: Vec<_> = portions(1000, queued).into_iter().map(|portion| portion.2).collect();
+        let tickets: Vec<_> = batches(1000, queued).into_iter().map(|proposed| proposed.2).collect();
         assert_eq!(tickets, [[0], [1], [2]]);
     }
 }

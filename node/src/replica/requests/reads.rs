@@ -22,15 +22,15 @@ pub(crate) struct Reads<R> {
     stale_deadline: Duration,
     retry_after: Duration,
     next_id: u64,
-    queue: Vec<Queued<R>>,
+    queue: Vec<QueuedRead<R>>,
     /// Reads that a lease may answer.
-    leased: Vec<Queued<R>>,
+    leased: Vec<QueuedRead<R>>,
     /// A round is wanted only to learn how fresh the state is.
     refresh: bool,
     freshness: Freshness,
     rounds: WaitingList<ReadId, Round<R>>,
     /// Reads whose index is known.
-    answered: BTreeMap<Index, Vec<Queued<R>>>,
+    answered: BTreeMap<Index, Vec<QueuedRead<R>>>,
     /// Backoff after a refusal: the leader may not be known yet.
     pause: Pause,
     next_expiry: Time,
@@ -39,7 +39,7 @@ pub(crate) struct Reads<R> {
 }
 
 #[derive(Debug)]
-struct Queued<R> {
+struct QueuedRead<R> {
     ticket: R,
     asked: Time,
     deadline: Time,
@@ -48,7 +48,7 @@ struct Queued<R> {
 #[derive(Debug)]
 enum Round<R> {
     /// This node's, asked of the leader of that generation. Without reads it only serves freshness.
-    Local { reads: Vec<Queued<R>>, lease: bool, generation: Generation, asked: Time, retry_at: Time },
+    Local { reads: Vec<QueuedRead<R>>, lease: bool, generation: Generation, asked: Time, retry_at: Time },
     /// Another node's.
     Remote(Asker),
 }
@@ -91,7 +91,7 @@ impl<R> Reads<R> {
             }
             _ => self.deadline,
         };
-        let queued = Queued { ticket, asked: now, deadline: now + wait };
+        let queued = QueuedRead { ticket, asked: now, deadline: now + wait };
         self.next_expiry = self.next_expiry.min(queued.deadline);
         match level {
             ReadLevel::Linearizable | ReadLevel::Stale { .. } => self.queue.push(queued),
@@ -172,7 +172,7 @@ impl<R> Reads<R> {
         }
     }
 
-    fn queue_again(&mut self, lease: bool, reads: Vec<Queued<R>>) {
+    fn queue_again(&mut self, lease: bool, reads: Vec<QueuedRead<R>>) {
         if lease { self.leased.extend(reads) } else { self.queue.extend(reads) }
     }
 
@@ -217,7 +217,7 @@ impl<R> Reads<R> {
             return;
         }
         let mut next = Time::MAX;
-        let mut sift = |reads: &mut Vec<Queued<R>>| {
+        let mut sift = |reads: &mut Vec<QueuedRead<R>>| {
             let late = reads.extract_if(.., |read| read.deadline <= now);
             self.failed.extend(late.map(|read| {
                 let waited = now.since(read.asked);
