@@ -94,7 +94,7 @@ impl StatusPublisher {
             self.publish(replica, transport, now, current);
         } else if !self.stale && now >= self.look {
             self.look = now + LOOKED_AT_EVERY;
-            let status = status_of(replica, transport.peers(), None);
+            let status = status_of(replica, transport.peers());
             self.status.send_if_modified(|shown| {
                 let is_news = *shown != status;
                 *shown = status;
@@ -111,7 +111,7 @@ impl StatusPublisher {
         now: Time,
         shown: Published,
     ) {
-        self.status.send_replace(status_of(replica, transport.peers(), None));
+        self.status.send_replace(status_of(replica, transport.peers()));
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
             self.upgrade.send_replace(replica.upgrade());
         }
@@ -123,7 +123,7 @@ impl StatusPublisher {
 
     /// The node stops: publishes its last status.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
-        self.status.send_replace(ended(status_of(replica, Vec::new(), None), cause));
+        self.status.send_replace(ended(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
@@ -170,7 +170,6 @@ fn log_end(node: NodeId, cause: &str) {
 pub(crate) fn status_of<E: Engine, P, R>(
     replica: &Replica<E, P, R>,
     connections: Vec<PeerConnection>,
-    stopped: Option<String>,
 ) -> Status {
     let standing = replica.standing();
     let mut peers = Vec::new();
@@ -191,7 +190,7 @@ pub(crate) fn status_of<E: Engine, P, R>(
         refused_stores: replica.refused_stores(),
         removed: replica.removal(),
         notes: replica.notes().to_vec(),
-        stopped: stopped.map(Into::into),
+        stopped: None,
     }
 }
 

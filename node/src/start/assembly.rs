@@ -65,7 +65,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let identity = replica.identity().clone();
         let (budget, requests, receiver) = Budget::channel(options.request_bytes_max);
         let (feedback, feedbacks) = mpsc::unbounded_channel();
-        let (status, statuses) = watch::channel(status_of(&replica, transport.peers(), None));
+        let (status, statuses) = watch::channel(status_of(&replica, transport.peers()));
         let (upgrade, upgrades) = watch::channel(replica.upgrade());
         let bytes_max = transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
         let (chunk_orders, chunk_reports, chunks) = Chunks::spawn(snapshots.clone(), bytes_max, runtime);

@@ -30,7 +30,6 @@ pub(crate) fn of_users(kind: EntryKind, commands: Commands) -> impl Iterator<Ite
 #[derive(Debug)]
 pub(crate) struct Queue<P> {
     queued: VecDeque<Queued<P>>,
-    bytes: usize,
     body: BytesMut,
 }
 
@@ -192,11 +191,10 @@ impl QueuedCommand {
 
 impl<P> Queue<P> {
     pub(crate) fn new() -> Self {
-        Self { queued: VecDeque::new(), bytes: 0, body: BytesMut::new() }
+        Self { queued: VecDeque::new(), body: BytesMut::new() }
     }
 
     pub(crate) fn push(&mut self, wanted: QueuedCommand, ticket: P, deadline: Time) {
-        self.bytes += wanted.bytes();
         let queued = Queued { wanted, ticket, deadline };
         if mutated("node/last-in-first-out") {
             self.queued.push_front(queued);
@@ -235,7 +233,7 @@ impl<P> Queue<P> {
                 younger.push_back((cut, latest));
             }
             count += next.wanted.count();
-            tickets.extend(self.pop().map(|queued| queued.ticket));
+            tickets.extend(self.queued.pop_front().map(|queued| queued.ticket));
         }
         let body = self.body.split().freeze();
         Some(ProposalBatch { younger, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
@@ -260,7 +258,7 @@ impl<P> Queue<P> {
             QueuedCommand::Batch(count, body) if self.queued.len() == 1 => (*count, body.clone()),
             _ => return None,
         };
-        let Queued { wanted, ticket, deadline } = self.pop()?;
+        let Queued { wanted, ticket, deadline } = self.queued.pop_front()?;
         Some(ProposalBatch::new(wanted.kind(), count, body, vec![ticket], deadline))
     }
 
@@ -268,7 +266,7 @@ impl<P> Queue<P> {
     pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         std::iter::from_fn(move || {
             self.deadline().filter(|deadline| *deadline <= now)?;
-            self.pop().map(|late| late.ticket)
+            self.queued.pop_front().map(|late| late.ticket)
         })
     }
 
@@ -281,7 +279,7 @@ impl<P> Queue<P> {
     pub(crate) fn take_where(&mut self, leaves: impl Fn(&[u8]) -> bool) -> Vec<P> {
         let mut taken = Vec::new();
         for _ in 0..self.queued.len() {
-            match self.pop() {
+            match self.queued.pop_front() {
                 Some(queued) if queued.wanted.has(&leaves) => taken.push(queued.ticket),
                 Some(Queued { wanted, ticket, deadline }) => self.push(wanted, ticket, deadline),
                 None => break,
@@ -291,14 +289,7 @@ impl<P> Queue<P> {
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = P> + '_ {
-        self.bytes = 0;
         self.queued.drain(..).map(|queued| queued.ticket)
-    }
-
-    fn pop(&mut self) -> Option<Queued<P>> {
-        let first = self.queued.pop_front()?;
-        self.bytes -= first.wanted.bytes();
-        Some(first)
     }
 }
 
@@ -323,7 +314,7 @@ mod tests {
         }
         let batches = std::iter::from_fn(|| queue.next(bytes_max));
         let batches = batches.map(|it| (it.count, it.body.len(), it.tickets)).collect();
-        assert_eq!((queue.bytes, queue.is_empty()), (0, true));
+        assert!(queue.is_empty());
         batches
     }
 
@@ -344,7 +335,7 @@ mod tests {
         queue.push(alone, 0, Time::ZERO);
         let proposed = queue.next(5).expect("something is queued");
         assert_eq!((proposed.count, &proposed.body, proposed.body.as_ptr()), (2, &bytes, at));
-        assert_eq!((proposed.tickets, queue.bytes, queue.is_empty()), (vec![0], 0, true));
+        assert_eq!((proposed.tickets, queue.is_empty()), (vec![0], true));
     }
 
     #[test]
