@@ -1,10 +1,12 @@
 //! [`LocalNetwork`]: frames between nodes of one process.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport, TransportError};
+
+use crate::panics::lock;
 
 /// A network within the process: makes one [`LocalTransport`] per node. Nodes may come, go and come back.
 #[derive(Clone, Debug, Default)]
@@ -126,11 +128,6 @@ fn refusal(us: &Identity, peer: &Identity) -> Option<String> {
     Some(format!(
         "node {node} is of {what} {theirs}, this node of {what} {ours}; give both the same, or a network of their own"
     ))
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is complete before anything can panic.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LocalTransport {

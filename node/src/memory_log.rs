@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
@@ -11,6 +11,8 @@ use consensus_api::{
     Batch, Entry, Identity, Index, LogReader, LogStorage, LogSummary, Op, Recovered, SnapshotMark,
     SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId, WriteSeq,
 };
+
+use crate::panics::lock;
 
 /// A log and its snapshots in memory. Durable at once, and gone with the process.
 #[derive(Debug, Default)]
@@ -40,11 +42,6 @@ impl MemoryLog {
     pub fn new() -> Self {
         Self::default()
     }
-}
-
-fn lock(shared: &Mutex<Contents>) -> MutexGuard<'_, Contents> {
-    // Contents change by whole operations only, so they are sound even if a holder panicked.
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LogStorage for MemoryLog {

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The message of a panic.
 pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
@@ -12,4 +13,9 @@ pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
 /// Runs work that may panic; the error is the panic's message. What the work has touched may be half-done: use it only to end.
 pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| message(&*panic).to_owned())
+}
+
+/// Locks a state whose every change is complete before anything can panic: it is sound even if a holder panicked.
+pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -145,9 +145,14 @@ pub(crate) fn wait_for<T>(
     owner: &mut Owner,
     future: impl Future<Output = Result<T, StorageError>>,
 ) -> Result<T, StorageError> {
+    block_on_owned(owner, future).unwrap_or(Err(StorageError::Unsupported { what: "its node is gone" }))
+}
+
+/// As [`block_on`], unless the owner is gone first.
+pub(crate) fn block_on_owned<F: Future>(owner: &mut Owner, future: F) -> Option<F::Output> {
     match block_on(select(pin!(owner.changed()), pin!(future))) {
-        Either::Left(_) => Err(StorageError::Unsupported { what: "its node is gone" }),
-        Either::Right((done, _)) => done,
+        Either::Left(_) => None,
+        Either::Right((done, _)) => Some(done),
     }
 }
 

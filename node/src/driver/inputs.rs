@@ -40,6 +40,7 @@ pub(crate) struct Inputs<S: StateMachine> {
 }
 
 /// One for each source.
+#[derive(Default)]
 struct Sources {
     handles: Readiness,
     transport: Readiness,
@@ -65,14 +66,7 @@ impl<S: StateMachine> Inputs<S> {
             from_worker,
             from_chunks,
             loading: FuturesUnordered::new(),
-            readiness: Sources {
-                handles: Readiness::new(),
-                transport: Readiness::new(),
-                worker: Readiness::new(),
-                loading: Readiness::new(),
-                chunks: Readiness::new(),
-                log: Readiness::new(),
-            },
+            readiness: Sources::default(),
             requests: Vec::new(),
             abandoned: false,
             arrivals: Vec::new(),

@@ -30,12 +30,14 @@ impl Wake for WakeFlag {
     }
 }
 
-impl Readiness {
+impl Default for Readiness {
     /// Wakes no task yet.
-    pub(crate) fn new() -> Self {
+    fn default() -> Self {
         Self::of(Waker::noop())
     }
+}
 
+impl Readiness {
     fn of(task: &Waker) -> Self {
         let flag = Arc::new(WakeFlag { is_set: AtomicBool::new(false), task: task.clone() });
         Self { waker: flag.clone().into(), flag, may_have_more: true }
@@ -85,7 +87,7 @@ mod tests {
     #[test]
     fn a_source_is_polled_until_it_has_nothing_and_again_once_it_wakes() {
         let (sender, mut source) = unbounded();
-        let (mut readiness, mut asked) = (Readiness::new(), 0);
+        let (mut readiness, mut asked) = (Readiness::default(), 0);
         let mut ask = |readiness: &mut Readiness| {
             let answer = readiness.ask(|cx| {
                 asked += 1;
@@ -116,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_source_that_wakes_while_it_is_polled_is_polled_again() {
-        let (mut readiness, mut asked) = (Readiness::new(), 0);
+        let (mut readiness, mut asked) = (Readiness::default(), 0);
         for _ in 0..3 {
             let answer = readiness.ask(|cx| {
                 asked += 1;
@@ -144,8 +146,10 @@ mod tests {
 
     #[test]
     fn a_task_that_runs_as_soon_as_it_is_woken_polls_the_source() {
-        let task =
-            Arc::new(PollsAtOnce { readiness: Mutex::new(Readiness::new()), found: AtomicBool::new(false) });
+        let task = Arc::new(PollsAtOnce {
+            readiness: Mutex::new(Readiness::default()),
+            found: AtomicBool::new(false),
+        });
         let mut source = None;
         {
             let mut readiness = task.readiness.lock().unwrap();
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn a_task_that_is_polled_from_elsewhere_is_woken_there() {
         let (sender, mut source) = unbounded::<()>();
-        let (mut readiness, sleepers) = (Readiness::new(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
+        let (mut readiness, sleepers) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
         for sleeper in &sleepers {
             readiness.wakes(&sleeper.clone().into());
             assert_eq!(readiness.ask(|cx| source.poll_next_unpin(cx)), Poll::Pending);

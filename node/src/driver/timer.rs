@@ -17,7 +17,7 @@ pub(crate) struct DriverTimer {
 
 impl DriverTimer {
     pub(crate) fn new(timer: Box<dyn Timer>) -> Self {
-        Self { timer, source: Readiness::new(), set: Time::MAX, known: Time::MAX }
+        Self { timer, source: Readiness::default(), set: Time::MAX, known: Time::MAX }
     }
 
     /// From now on it wakes this task.

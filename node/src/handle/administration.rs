@@ -18,12 +18,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// As for [`read`](Self::read).
     pub async fn members(&self) -> Result<Membership, Error> {
         self.read(|_| ()).await?;
-        let (sender, receiver) = oneshot::channel();
-        self.shared().send(Request::Members(sender))?;
-        match receiver.await {
-            Ok(members) => Ok(members),
-            Err(_) => Err(self.shared().ended().await),
-        }
+        self.shared().ask(Request::Members).await
     }
 
     /// Adds a learner: a member that receives the log and has no vote. `address` is where the transport finds it, if it has to know.
@@ -138,12 +133,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Refused`] says why there is none: the error of the storage or of the state machine, or that this node has applied nothing
     /// yet. [`Error::Stopped`] when the node stopped before.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
-        let (answer, receiver) = oneshot::channel();
-        self.shared().send(Request::Snapshot(answer))?;
-        match receiver.await {
-            Ok(taken) => taken,
-            Err(_) => Err(self.shared().ended().await),
-        }
+        self.shared().ask(Request::Snapshot).await?
     }
 
     async fn administer(&self, admin_request: AdminRequest) -> Result<(), Error> {

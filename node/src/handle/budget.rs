@@ -9,9 +9,11 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+
+use crate::panics::lock;
 
 pub(crate) struct Budget<T> {
     bytes_max: usize,
@@ -48,8 +50,7 @@ impl<T> Budget<T> {
 
     /// No request is dropped while this is held: that runs code of its author, which may come here itself.
     fn lock(&self) -> MutexGuard<'_, WaitQueue<T>> {
-        // Every change is complete before anything can panic.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     /// Takes so many bytes until they are [released](Self::release), if there is room and no request waits for it.

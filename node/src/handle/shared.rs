@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use consensus_api::{ClusterName, EngineName, Error, Identity, NodeId, SnapshotStorage, StateMachine};
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::cluster_version::Upgrade;
 use crate::handle::budget::{Budget, WaitToken};
@@ -100,6 +100,16 @@ impl<S: StateMachine> Shared<S> {
     /// Sends a request that takes nothing of the budget.
     pub(crate) fn send(&self, request: Request<S>) -> Result<(), Error> {
         self.requests.send(request).map_err(|_| self.stopped())
+    }
+
+    /// Sends a request that takes nothing of the budget, and waits for its answer.
+    pub(crate) async fn ask<A>(&self, request: fn(oneshot::Sender<A>) -> Request<S>) -> Result<A, Error> {
+        let (sender, receiver) = oneshot::channel();
+        self.send(request(sender))?;
+        match receiver.await {
+            Ok(answer) => Ok(answer),
+            Err(_) => Err(self.ended().await),
+        }
     }
 
     /// As [`stopped`](Self::stopped), for a request that the node has dropped: the node is about to end, and reports the cause in a moment.

@@ -3,7 +3,6 @@
 use std::any::type_name;
 use std::future::Future;
 use std::io::{self, Read};
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -11,12 +10,11 @@ use consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogStorage, NodeId, Payload, Reads, SnapshotMark,
     SnapshotWriter, StateMachine,
 };
-use futures::future::{Either, select};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
 use crate::applier::Applier;
-use crate::applier::block_on::{Owner, beside, block_on};
+use crate::applier::block_on::{Owner, beside, block_on, block_on_owned};
 use crate::backup::format::BackupReader;
 use crate::backup::{BackupError, BackupInfo};
 use crate::cluster_version::ClusterVersion;
@@ -164,10 +162,6 @@ fn unless_abandoned<T>(
     owner: &mut Owner,
     read: impl Future<Output = Result<T, BackupError>>,
 ) -> Result<T, BackupError> {
-    match block_on(select(pin!(owner.changed()), pin!(read))) {
-        Either::Left(_) => {
-            Err(BackupError::Io { bytes: 0, source: Arc::new(io::ErrorKind::Interrupted.into()) })
-        }
-        Either::Right((done, _)) => done,
-    }
+    let interrupted = || BackupError::Io { bytes: 0, source: Arc::new(io::ErrorKind::Interrupted.into()) };
+    block_on_owned(owner, read).ok_or_else(interrupted)?
 }
