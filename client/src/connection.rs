@@ -1,6 +1,7 @@
 //! [`Connection`]: one socket with many concurrent requests.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus_api::Error;
 use credentials::{Reader, Socket, Writer};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -107,7 +108,7 @@ impl Drop for Waits<'_> {
 
 async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
     while let Some(frame) = queue.recv().await {
-        if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
+        if write_flushed(&mut writer, &frame).await.is_err() {
             break;
         }
     }
@@ -138,4 +139,10 @@ pub(crate) async fn read_frame(reader: &mut (impl AsyncRead + Unpin), bytes_max:
     reader.read_exact(&mut contents).await.map_err(drop)?;
     wire::check(&contents, checksum).map_err(drop)?;
     Ok(contents.into())
+}
+
+/// Writes all of these bytes, and flushes them: TLS would hold them back.
+pub(crate) async fn write_flushed(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    writer.write_all(bytes).await?;
+    writer.flush().await
 }

@@ -5,12 +5,13 @@
 use std::io;
 
 use credentials::{Key, PROOF_BYTES, Side, Socket};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 
 use crate::access::{ClientAccess, Permission};
 use crate::client_credentials::ClientCredentials;
 #[cfg(feature = "tls")]
 use crate::client_tls::refusal_in;
+use crate::connection::write_flushed;
 use crate::keepalive::allow_pauses;
 use crate::wire::{CHALLENGE, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME};
 
@@ -37,11 +38,7 @@ pub(crate) async fn introduce(
     hello.extend_from_slice(cluster.as_bytes());
     if !proves {
         send(stream, &hello).await;
-        return match stream.read_u8().await.map_err(shown)? {
-            WELCOME => Ok(()),
-            REFUSED => Err(refusal(stream).await.map_err(shown)?),
-            _ => Err(NO_LISTENER.to_owned()),
-        };
+        return welcomed(stream).await;
     }
     hello.extend_from_slice(&nonce().map_err(shown)?);
     send(stream, &hello).await;
@@ -58,25 +55,25 @@ pub(crate) async fn introduce(
     let mut answer = vec![u8::from(key.is_some()) * PROOF];
     answer.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
     send(stream, &answer).await;
-    match stream.read_u8().await.map_err(shown)? {
-        WELCOME => {}
-        REFUSED => return Err(refusal(stream).await.map_err(shown)?),
-        _ => return Err(NO_LISTENER.to_owned()),
-    }
+    welcomed(stream).await?;
     let Some(key) = key else { return Ok(()) };
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(shown)?;
     if key.is_proof(&proof, Side::Called, &hello, &challenge) { Ok(()) } else { Err(UNPROVEN.to_owned()) }
 }
 
-/// Sends a part of the greeting. If the member has closed the connection, the next read finds out, with the reason if there is one.
-async fn send(stream: &mut Socket, bytes: &[u8]) {
-    let _ = write(stream, bytes).await;
+/// Reads whether the member admits this client.
+async fn welcomed(stream: &mut Socket) -> Result<(), String> {
+    match stream.read_u8().await.map_err(shown)? {
+        WELCOME => Ok(()),
+        REFUSED => Err(refusal(stream).await.map_err(shown)?),
+        _ => Err(NO_LISTENER.to_owned()),
+    }
 }
 
-async fn write(stream: &mut Socket, bytes: &[u8]) -> io::Result<()> {
-    stream.write_all(bytes).await?;
-    stream.flush().await
+/// Sends a part of the greeting. If the member has closed the connection, the next read finds out, with the reason if there is one.
+async fn send(stream: &mut Socket, bytes: &[u8]) {
+    let _ = write_flushed(stream, bytes).await;
 }
 
 #[cfg(not(feature = "tls"))]
@@ -138,7 +135,7 @@ pub(crate) async fn admit<P>(
         return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {asked}")).await;
     }
     let welcome: Vec<u8> = [WELCOME].into_iter().chain(proof.into_iter().flatten()).collect();
-    write(stream, &welcome).await?;
+    write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // It may take a backup.
         allow_pauses(stream.tcp());
@@ -160,7 +157,7 @@ async fn challenge(
 ) -> io::Result<Result<Admitted, WrongSecret>> {
     let mut challenge = vec![CHALLENGE];
     challenge.extend_from_slice(&nonce()?);
-    write(stream, &challenge).await?;
+    write_flushed(stream, &challenge).await?;
     if stream.read_u8().await? != PROOF {
         return Ok(Ok((without, None)));
     }
@@ -175,7 +172,7 @@ async fn refuse<T>(stream: &mut Socket, reason: &str) -> io::Result<Option<T>> {
     let mut refusal = vec![REFUSED];
     refusal.extend_from_slice(&(reason.len() as u16).to_le_bytes());
     refusal.extend_from_slice(reason.as_bytes());
-    write(stream, &refusal).await?;
+    write_flushed(stream, &refusal).await?;
     Ok(None)
 }
 
@@ -189,6 +186,7 @@ fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
 mod tests {
     use credentials::Secret;
     use proptest::prelude::*;
+    use tokio::io::AsyncWriteExt;
     use tokio::join;
     use tokio::net::{TcpListener, TcpStream};
 

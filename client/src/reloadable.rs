@@ -1,9 +1,11 @@
 //! [`Reloadable`]: a TLS configuration made of files that can be read again.
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use consensus_api::TransportError;
+
+use crate::connection::lock;
 
 /// Where a configuration comes from.
 pub(crate) trait Sources: Clone {
@@ -33,14 +35,14 @@ impl<S: Sources> Reloadable<S> {
 
     /// Another one, with an addition.
     pub(crate) fn with(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
-        let mut sources = locked(&self.own).0.clone();
+        let mut sources = lock(&self.own).0.clone();
         add(&mut sources);
         let loaded = sources.load()?;
         let Self { own: before, family } = self;
         drop(before); // unless there is a clone
         let own = Arc::new(Mutex::new((sources, loaded)));
         {
-            let mut family = locked(&family);
+            let mut family = lock(&family);
             family.retain(|one| one.strong_count() > 0);
             family.push(Arc::downgrade(&own));
         }
@@ -49,27 +51,22 @@ impl<S: Sources> Reloadable<S> {
 
     /// Changes the sources of all of them, and reads these again. If one is invalid, nothing changes.
     pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
-        let family: Vec<_> = locked(&self.family).iter().filter_map(Weak::upgrade).collect();
+        let family: Vec<_> = lock(&self.family).iter().filter_map(Weak::upgrade).collect();
         let renewed = family.iter().map(|one| {
-            let mut sources = locked(one).0.clone();
+            let mut sources = lock(one).0.clone();
             change(&mut sources);
             let loaded = sources.load()?;
             Ok((sources, loaded))
         });
         let renewed: Vec<_> = renewed.collect::<Result<_, TransportError>>()?;
-        family.iter().zip(renewed).for_each(|(one, renewed)| *locked(one) = renewed);
+        family.iter().zip(renewed).for_each(|(one, renewed)| *lock(one) = renewed);
         Ok(())
     }
 
     /// What `pick` takes of the configuration.
     pub(crate) fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
-        pick(&locked(&self.own).1)
+        pick(&lock(&self.own).1)
     }
-}
-
-/// A panic cannot leave the state half-changed, so poisoning is ignored.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::accept::accept;
 use crate::access::{ClientAccess, Permission};
 use crate::admin::backup::SIGN_EVERY;
 use crate::admin::call::AdminCall;
-use crate::connection::read_frame;
+use crate::connection::{read_frame, write_flushed};
 use crate::endpoint::Reply;
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
@@ -250,7 +250,7 @@ impl Upload {
     async fn answer(&mut self, outcome: Result<Bytes, Error>) -> bool {
         let answered = (None, outcome.map(Reply::Query));
         let frame = wire::encode_reply(self.number, &answered, "");
-        matches!(timeout(STEP_MAX, send(&mut self.writer, &frame)).await, Ok(Ok(())))
+        matches!(timeout(STEP_MAX, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
     }
 
     /// Tells the operator the outcome, and waits until its program has closed the connection: if this side closed it first, with bytes
@@ -283,11 +283,6 @@ async fn alive_during<T>(work: impl Future<Output = T>, writer: &mut Writer, num
             return done;
         }
         // If the operator has gone, the answer finds out.
-        let _ = timeout(STEP_MAX, send(writer, &wire::encode_piece(number, &[]))).await;
+        let _ = timeout(STEP_MAX, write_flushed(writer, &wire::encode_piece(number, &[]))).await;
     }
-}
-
-async fn send(writer: &mut Writer, frame: &[u8]) -> io::Result<()> {
-    writer.write_all(frame).await?;
-    writer.flush().await
 }

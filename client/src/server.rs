@@ -17,7 +17,7 @@ use consensus_api::{Error, Membership, Queryable};
 use credentials::{Reader, Writer};
 use futures::FutureExt;
 use node::{Node, SessionAnswer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
@@ -29,6 +29,7 @@ use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
+use crate::connection::write_flushed;
 use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
@@ -379,11 +380,7 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, options:
         // A backup goes to a disk or a network that may be slow, and its client takes little memory meanwhile.
         is_for_backup |= matches!(held, Held::Piece(_));
         let max = if is_for_backup { options.idle_max } else { options.frame_max };
-        let written = async {
-            writer.write_all(&frame).await?;
-            writer.flush().await
-        };
-        if within(max, written).await.is_none() {
+        if within(max, write_flushed(&mut writer, &frame)).await.is_none() {
             break;
         }
     }

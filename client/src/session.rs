@@ -1,10 +1,11 @@
 //! [`Session`]: the client's side of a session, with the numbers of its commands.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use consensus_api::SessionId;
 use tokio::sync::Notify;
 
+use crate::connection::lock;
 use crate::sequences::Sequences;
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ impl Session {
     pub(crate) async fn number(&self) -> SequenceGuard<'_> {
         loop {
             let freed = self.room.notified();
-            if let Some(sequence) = self.sequences().take() {
+            if let Some(sequence) = lock(&self.sequences).take() {
                 return SequenceGuard { sequence, session: self };
             }
             freed.await;
@@ -39,18 +40,13 @@ impl Session {
 
     /// All commands below this number are finished or abandoned, so the replicas can forget their answers.
     pub(crate) fn acknowledged(&self) -> u64 {
-        self.sequences().lowest_outstanding()
-    }
-
-    fn sequences(&self) -> MutexGuard<'_, Sequences> {
-        // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.sequences.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sequences).lowest_outstanding()
     }
 }
 
 impl Drop for SequenceGuard<'_> {
     fn drop(&mut self) {
-        self.session.sequences().done(self.sequence);
+        lock(&self.session.sequences).done(self.sequence);
         self.session.room.notify_waiters();
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::admin::AdminClient;
 use crate::admin::call::AdminCall;
-use crate::connection::read_frame;
+use crate::connection::{read_frame, write_flushed};
 use crate::endpoint::Reply;
 use crate::remote::Remote;
 use crate::server::{Held, Outgoing};
@@ -92,8 +92,7 @@ impl<'a> Exchange<'a> {
     }
 
     async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.writer.write_all(frame).await?;
-        self.writer.flush().await
+        write_flushed(&mut self.writer, frame).await
     }
 
     async fn next(&mut self) -> Result<Sent, &'static str> {
@@ -217,7 +216,7 @@ impl AdminClient {
                 let frame = wire::encode_piece(NUMBER, &piece[..len]);
                 may_be_whole = len == 0;
                 // If this fails, the node may have said why.
-                let is_sent = writer.write_all(&frame).await.is_ok() && writer.flush().await.is_ok();
+                let is_sent = write_flushed(&mut writer, &frame).await.is_ok();
                 if !is_sent || len == 0 {
                     return Ok(());
                 }

@@ -14,7 +14,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{
@@ -23,6 +23,7 @@ use consensus_api::{
 };
 use node::{Removal, Status, StoreRefusal};
 
+use crate::connection::lock;
 use crate::wire::WireError;
 
 const ROLES: [Role; 5] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
@@ -159,7 +160,7 @@ const ENGINE_BYTES_MAX: usize = 64;
 /// An engine's name, kept until the process exits, as [`EngineName`] demands.
 fn engine_name(name: String) -> Result<&'static str, WireError> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = lock(&KNOWN);
     if let Some(name) = known.get(name.as_str()) {
         return Ok(name);
     }
