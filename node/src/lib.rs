@@ -46,6 +46,8 @@ mod applier;
 mod backup;
 mod cluster_version;
 mod driver;
+#[cfg(test)]
+mod fixtures;
 mod handle;
 mod local_network;
 mod memory_log;

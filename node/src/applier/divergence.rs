@@ -81,12 +81,13 @@ mod tests {
     use consensus_api::{EntryKind, LogTime, ProposalId};
 
     use super::*;
+    use crate::fixtures::voters;
 
     fn tell(divergence: &mut Divergence, node: u64, index: u64, digest: u64) -> Result<(), Failure> {
         let proposal = ProposalId { node: NodeId(node), ..ProposalId::default() };
         let body = digest::encode(Index(index), digest);
         let entry = Entry::new(EntryKind::Digest, 0, proposal, LogTime::ZERO, body);
-        divergence.reported(&entry, &Membership::of_voters([1, 2, 3].map(NodeId)).expect("a few members"))
+        divergence.reported(&entry, &voters(&[1, 2, 3]))
     }
 
     fn with_own(index: u64, digest: u64) -> Divergence {
@@ -131,7 +132,7 @@ mod tests {
             digest::encode(Index(5), 7),
         );
         entry.index = Index(6);
-        divergence.reported(&entry, &Membership::of_voters([NodeId(1)]).expect("one member")).unwrap();
+        divergence.reported(&entry, &voters(&[1])).unwrap();
         assert!(!divergence.is_due(Index(6)), "else a cluster at rest would write for ever");
         assert!(divergence.is_due(Index(7)));
     }

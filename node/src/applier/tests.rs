@@ -7,6 +7,7 @@ use consensus_api::{Commands, NodeId, ProposalId, SerdeSnapshot, SessionId, snap
 use serde::{Deserialize, Serialize};
 
 use super::*;
+use crate::fixtures::voters;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sum(u64, Vec<LogTime2>);
@@ -44,7 +45,14 @@ fn entry(index: u64, time: u64, commands: &[u64]) -> Entry {
 }
 
 fn applier() -> Applier<Sum> {
-    Applier::new(Sum::default(), Membership::of_voters([NodeId(1)]).expect("a few members"))
+    Applier::new(Sum::default(), voters(&[1]))
+}
+
+fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
+    let (point, mut bytes) = (applier.snapshot().unwrap(), Vec::new());
+    let mark = point.mark.clone();
+    point.write_to(&mut bytes).unwrap();
+    (mark, bytes)
 }
 
 #[test]
@@ -54,9 +62,7 @@ fn log_time_is_a_running_maximum_and_survives_a_snapshot() {
     one.apply(&entry(1, 50, &[1, 2]), |reply| answers.push(reply)).unwrap();
     one.apply(&entry(2, 20, &[3]), |reply| answers.push(reply)).unwrap();
     assert_eq!(answers, [1, 3, 6].map(Reply::Answer));
-    let point = one.snapshot().unwrap();
-    let (mark, mut bytes) = (point.mark.clone(), Vec::new());
-    point.write_to(&mut bytes).unwrap();
+    let (mark, bytes) = written(&one);
     let mut two = applier();
     two.restore(mark.clone(), &mut &bytes[..]).unwrap();
     assert_eq!((two.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
@@ -131,9 +137,7 @@ fn a_repeated_command_is_answered_the_same_bytes_also_out_of_a_snapshot_and_neve
     assert_eq!(first[0], first[2]);
     assert_eq!(one.machine().0, 12);
 
-    let point = one.snapshot().unwrap();
-    let (mark, mut bytes) = (point.mark.clone(), Vec::new());
-    point.write_to(&mut bytes).unwrap();
+    let (mark, bytes) = written(&one);
     let mut two = applier();
     two.restore(mark, &mut &bytes[..]).unwrap();
     let again = in_session(3, 30, &twice);
@@ -169,7 +173,7 @@ impl StateMachine for Purse {
 /// An error of the state machine is an answer like any other: by now the command would succeed, and it is not tried.
 #[test]
 fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_never_carried_out_again() {
-    let purse = || Applier::new(Purse::default(), Membership::of_voters([NodeId(1)]).unwrap());
+    let purse = || Applier::new(Purse::default(), voters(&[1]));
     let mut one = purse();
     replies(&mut one, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     let session = SessionId { index: Index(1), offset: 0 };
@@ -179,9 +183,7 @@ fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_neve
     let error = <Result<u64, String>>::decode(error.clone());
     assert_eq!(error, Ok(Err("it holds less".to_owned())));
 
-    let point = one.snapshot().unwrap();
-    let (mark, mut bytes) = (point.mark.clone(), Vec::new());
-    point.write_to(&mut bytes).unwrap();
+    let (mark, bytes) = written(&one);
     let mut two = purse();
     two.restore(mark, &mut &bytes[..]).unwrap();
     for applier in [&mut one, &mut two] {
@@ -252,9 +254,8 @@ impl StateMachine for Kept {
 
 #[test]
 fn what_a_state_machine_keeps_itself_is_not_applied_again() {
-    let initial_members = Membership::of_voters([NodeId(1)]).expect("a few members");
     let kept = Kept { upto: Index(2), sum: 3, ..Kept::default() };
-    let mut applier = Applier::new(kept, initial_members);
+    let mut applier = Applier::new(kept, voters(&[1]));
     let mut answers = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
         applier.apply(&entry(index, 0, commands), |reply| answers.push(reply)).unwrap();
@@ -274,15 +275,12 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
 
 #[test]
 fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
-    let initial_members = || Membership::of_voters([NodeId(1)]).expect("a few members");
-    let mut writer = Applier::new(Kept::default(), initial_members());
+    let mut writer = Applier::new(Kept::default(), voters(&[1]));
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
-    let point = writer.snapshot().unwrap();
-    let (mark, mut bytes) = (point.mark.clone(), Vec::new());
-    point.write_to(&mut bytes).unwrap();
+    let (mark, bytes) = written(&writer);
     for (upto, expected) in [(5, 100), (3, 100), (2, 6)] {
         let kept = Kept { upto: Index(upto), sum: 100, ..Kept::default() };
-        let mut reader = Applier::new(kept, initial_members());
+        let mut reader = Applier::new(kept, voters(&[1]));
         reader.restore(mark.clone(), &mut &bytes[..]).unwrap();
         assert_eq!((reader.machine().sum, reader.applied()), (expected, Index(3)));
     }
@@ -291,7 +289,7 @@ fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
 #[test]
 fn a_state_machine_that_gives_fewer_answers_than_commands_fails() {
     let kept = Kept { forgets_answers: true, ..Kept::default() };
-    let mut applier = Applier::new(kept, Membership::of_voters([NodeId(1)]).expect("a few members"));
+    let mut applier = Applier::new(kept, voters(&[1]));
     let failure = applier.apply(&entry(1, 0, &[1, 2]), drop).unwrap_err();
     assert!(failure.0.contains("0 answers to 2 commands"), "{failure}");
 }
@@ -299,16 +297,11 @@ fn a_state_machine_that_gives_fewer_answers_than_commands_fails() {
 #[test]
 fn an_ended_session_is_in_no_snapshot_though_no_client_used_any_since() {
     let mut applier = applier();
-    let stored = |applier: &Applier<Sum>| {
-        let mut bytes = Vec::new();
-        applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
-        bytes.len()
-    };
     applier.apply(&entry(1, 10, &[1]), drop).unwrap();
-    let without = stored(&applier);
+    let without = written(&applier).1.len();
     replies(&mut applier, &in_session(2, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     applier.apply(&entry(3, 110, &[]), drop).unwrap();
-    assert!(stored(&applier) > without, "it may still be used at this very moment");
+    assert!(written(&applier).1.len() > without, "it may still be used at this very moment");
     applier.apply(&entry(4, 111, &[]), drop).unwrap();
-    assert_eq!(stored(&applier), without);
+    assert_eq!(written(&applier).1.len(), without);
 }

@@ -194,26 +194,15 @@ fn poll_many<M>(from: &mut UnboundedReceiver<M>, source: &mut Readiness, came: &
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{ApplyContext, Index, snapshot_with_serde};
+    use consensus_api::Index;
     use futures::FutureExt;
     use futures::future::ready;
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
+    use crate::fixtures::Idle;
     use crate::replica::LoadPurpose;
     use crate::{LocalNetwork, MemoryLog};
-
-    #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-    struct Idle;
-
-    impl StateMachine for Idle {
-        type Command = ();
-        type Response = ();
-
-        fn apply(&mut self, _: ApplyContext, (): ()) {}
-
-        snapshot_with_serde!();
-    }
 
     #[test]
     fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {

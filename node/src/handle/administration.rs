@@ -153,35 +153,18 @@ mod tests {
     use std::pin::pin;
     use std::sync::Weak;
 
-    use consensus_api::{
-        ApplyContext, ClusterName, EngineName, Identity, Incarnation, NoSnapshots, StoreId,
-        snapshot_with_serde,
-    };
+    use consensus_api::NoSnapshots;
     use futures::FutureExt;
-    use serde::{Deserialize, Serialize};
     use tokio::sync::watch;
 
     use super::*;
     use crate::cluster_version::Upgrade;
     use crate::driver::status_publisher::StatusPublisher;
+    use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
     use crate::handle::shared::Shared;
     use crate::options::Options;
     use crate::status::tests::follower;
-
-    #[derive(Clone, Default, Serialize, Deserialize)]
-    struct Idle;
-
-    impl StateMachine for Idle {
-        type Command = u64;
-        type Response = u64;
-
-        fn apply(&mut self, _: ApplyContext, command: u64) -> u64 {
-            command
-        }
-
-        snapshot_with_serde!();
-    }
 
     /// A part of a node panics, and the node drops its requests before it could answer why.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
@@ -189,21 +172,8 @@ mod tests {
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max);
         let (status, statuses) = watch::channel(follower());
         let (upgrade, upgrades) = watch::channel(Upgrade::default());
-        let identity = Identity {
-            cluster: ClusterName::new("idle").unwrap(),
-            node: NodeId(1),
-            engine: EngineName("raft"),
-            store: StoreId(1),
-            incarnation: Incarnation(1),
-        };
-        let shared = Shared::new(
-            &identity,
-            requests,
-            budget,
-            (statuses, upgrades),
-            &options,
-            Weak::<NoSnapshots>::new(),
-        );
+        let (watched, snapshots) = ((statuses, upgrades), Weak::<NoSnapshots>::new());
+        let shared = Shared::new(&identity(), requests, budget, watched, &options, snapshots);
         let mut answer = pin!(ask(Node::new(shared)));
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");

@@ -102,15 +102,16 @@ fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{EntryKind, Generation, Index, LogTime, NodeId, ProposalId};
+    use consensus_api::{Generation, NodeId};
 
     use super::*;
+    use crate::fixtures;
 
     fn entry(index: u64, round: u64) -> Entry {
-        let body = Bytes::from(vec![index as u8; 5]);
-        let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body);
-        (entry.index, entry.generation) = (Index(index), Generation::new(round, NodeId(1)));
-        entry
+        Entry {
+            generation: Generation::new(round, NodeId(1)),
+            ..fixtures::entry(index, vec![index as u8; 5])
+        }
     }
 
     fn read(attachment: Attachment) -> Result<Vec<Entry>, RecordError> {

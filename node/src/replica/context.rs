@@ -123,19 +123,17 @@ pub(crate) fn hand_on<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use consensus_api::{ClusterName, EngineName, Incarnation, Index, StoreId};
+    use consensus_api::Index;
 
     use super::*;
+    use crate::fixtures::identity;
 
     const CAN: Capabilities =
         Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
 
     /// The context of node 1 in a cluster that node 1 or node 2 leads.
     pub(crate) fn context(leader: u64) -> Context {
-        let (node, store, incarnation) = (NodeId(1), StoreId(1), Incarnation(1));
-        let (cluster, engine) = (ClusterName::new("x").unwrap(), EngineName("x"));
-        let identity = Identity { cluster, node, engine, store, incarnation };
-        Context::new(identity, Options::default(), (CAN, led_by(leader, 1)), Time::ZERO)
+        Context::new(identity(), Options::default(), (CAN, led_by(leader, 1)), Time::ZERO)
     }
 
     fn led_by(leader: u64, term: u64) -> Standing {

@@ -2,10 +2,12 @@
 
 use std::io::Write;
 
-use consensus_api::{NodeId, ProposalId, Snapshot, snapshot_with_serde};
+use consensus_api::{ProposalId, Snapshot, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::super::*;
+use super::written;
+use crate::fixtures::voters;
 
 /// Adds up; from version 1 on twice as much.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -38,8 +40,7 @@ impl StateMachine for Counter {
 }
 
 fn applier(runs: u32) -> Applier<Counter> {
-    let initial_members = Membership::of_voters([NodeId(1)]).expect("a few members");
-    Applier::new(Counter { runs, ..Counter::default() }, initial_members)
+    Applier::new(Counter { runs, ..Counter::default() }, voters(&[1]))
 }
 
 fn entry(index: u64, kind: EntryKind, body: Bytes) -> Entry {
@@ -54,13 +55,6 @@ fn adding(index: u64, add: u8) -> Entry {
 
 fn agreeing(index: u64, machine: u32) -> Entry {
     entry(index, EntryKind::Sessions, ClusterVersion::with_machine(machine).agreement())
-}
-
-fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
-    let (point, mut bytes) = (applier.snapshot().unwrap(), Vec::new());
-    let mark = point.mark.clone();
-    point.write_to(&mut bytes).unwrap();
-    (mark, bytes)
 }
 
 #[test]
@@ -129,8 +123,7 @@ impl StateMachine for Careless {
 
 #[test]
 fn a_snapshot_that_cannot_be_read_back_is_given_up_while_it_is_written() {
-    let mut applier =
-        Applier::new(Careless::default(), Membership::of_voters([NodeId(1)]).expect("a few members"));
+    let mut applier = Applier::new(Careless::default(), voters(&[1]));
     for (index, add, reads) in [(1, 6, true), (2, 7, false)] {
         applier.apply(&adding(index, add), drop).unwrap();
         let point = applier.snapshot().unwrap().proofread(Box::new(|from| Careless::proofread(0, from)));

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use consensus_api::{ClusterName, EngineName, Incarnation, NodeId, StoreId};
 use metrics::{CounterFn, Key, KeyName, Metadata, Recorder, SharedString, with_local_recorder};
 
 use super::*;
+use crate::fixtures::identity;
 
 /// Knows how often one counter was touched.
 #[derive(Default)]
@@ -50,15 +50,8 @@ impl Recorder for Touches {
 #[test]
 fn a_count_is_touched_though_nothing_happens_for_a_week() {
     let recorder = Touches::default();
-    let identity = Identity {
-        cluster: ClusterName::new("quiet").expect("a short name"),
-        node: NodeId(1),
-        engine: EngineName("raft"),
-        store: StoreId::default(),
-        incarnation: Incarnation(1),
-    };
     with_local_recorder(&recorder, || {
-        let mut meter = Meter::new(&identity);
+        let mut meter = Meter::new(&identity());
         let minutes = (0..7 * 24 * 60).map(|minute| Time::ZERO + Duration::from_secs(60 * minute));
         minutes.for_each(|now| meter.touch(now));
     });

@@ -109,17 +109,10 @@ const HOLE_MAX: usize = 4096;
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use consensus_api::{EntryKind, LogTime, ProposalId, record::HEADER_BYTES};
+    use consensus_api::record::HEADER_BYTES;
 
     use super::*;
-
-    fn entry(index: u64, body: usize) -> Entry {
-        let body = Bytes::from(vec![0; body]);
-        let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body);
-        entry.index = Index(index);
-        entry
-    }
+    use crate::fixtures::entry;
 
     fn held(cache: &Cache) -> Vec<u64> {
         (0..100).filter(|index| cache.get(Index(*index)).is_some()).collect()
@@ -128,7 +121,7 @@ mod tests {
     #[test]
     fn keeps_the_newest_within_its_budget_and_what_is_not_durable_beyond_it() {
         let mut cache = Cache::new(3 * (HEADER_BYTES + 10));
-        (1..=6).for_each(|index| cache.put(entry(index, 10)));
+        (1..=6).for_each(|index| cache.put(entry(index, vec![0; 10])));
         cache.shrink(Index(2));
         assert_eq!(held(&cache), [2, 3, 4, 5, 6]);
         cache.shrink(Index(7));
@@ -140,7 +133,7 @@ mod tests {
     #[test]
     fn holes_overwrites_truncation_and_compaction() {
         let mut cache = Cache::new(1 << 20);
-        [5, 7, 9, 7].into_iter().for_each(|index| cache.put(entry(index, 10)));
+        [5, 7, 9, 7].into_iter().for_each(|index| cache.put(entry(index, vec![0; 10])));
         assert_eq!(held(&cache), [5, 7, 9]);
         assert_eq!(cache.bytes, 3 * (HEADER_BYTES + 10));
         cache.truncate_from(Index(8));
@@ -148,9 +141,9 @@ mod tests {
         assert_eq!(held(&cache), [7]);
         cache.truncate_from(Index(1));
         assert_eq!((held(&cache), cache.bytes), (vec![], 0));
-        cache.put(entry(50, 10));
+        cache.put(entry(50, vec![0; 10]));
         assert_eq!(held(&cache), [50]);
-        cache.put(entry(47, 10));
+        cache.put(entry(47, vec![0; 10]));
         assert_eq!((held(&cache), cache.base), (vec![47, 50], Index(47)));
     }
 }

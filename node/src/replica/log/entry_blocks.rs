@@ -117,17 +117,8 @@ fn pack<'a>(
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use consensus_api::{EntryKind, LogTime, ProposalId};
-
     use super::*;
-
-    fn entry(index: u64, body: &'static [u8]) -> Entry {
-        let (proposal, body) = (ProposalId::default(), Bytes::from_static(body));
-        let mut entry = Entry::new(EntryKind::Commands, 1, proposal, LogTime::ZERO, body);
-        entry.index = Index(index);
-        entry
-    }
+    use crate::fixtures::entry;
 
     fn shipped(blocks: &mut EntryBlocks, cache: &Cache, bytes_max: usize) -> Vec<Entry> {
         let range = EntryRange { first: Index(1), last: Index(2), bytes_max };
@@ -141,20 +132,20 @@ mod tests {
     #[test]
     fn what_was_encoded_once_is_void_when_an_entry_in_it_is_replaced() {
         let (mut blocks, mut cache) = (EntryBlocks::default(), Cache::new(1 << 20));
-        [entry(1, b"a"), entry(2, b"b")].into_iter().for_each(|entry| cache.put(entry));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, b"a"), entry(2, b"b")]);
-        cache.put(entry(2, b"c"));
+        [entry(1, "a"), entry(2, "b")].into_iter().for_each(|entry| cache.put(entry));
+        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "b")]);
+        cache.put(entry(2, "c"));
         blocks.put(Index(2));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, b"a"), entry(2, b"c")]);
+        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "c")]);
         cache.truncate_from(Index(2));
         blocks.truncated();
-        cache.put(entry(2, b"d"));
-        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, b"a"), entry(2, b"d")]);
+        cache.put(entry(2, "d"));
+        assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "d")]);
     }
 
     #[test]
     fn what_does_not_fit_waits_and_the_first_always_goes() {
-        let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, b"aa"), entry(2, b"b")]);
+        let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, "aa"), entry(2, "b")]);
         let both = entries.iter().map(Attachment::room_for).sum::<usize>();
         entries.into_iter().for_each(|entry| cache.put(entry));
         for (bytes_max, count) in [(both, 2), (both - 1, 1), (1, 1)] {
@@ -168,7 +159,7 @@ mod tests {
         let range = EntryRange { first: Index(1), last: Index(1), bytes_max: 1 << 20 };
         let load = blocks.fill(NodeId(2), range, &cache).unwrap_err().expect("it is on disk only");
         blocks.truncated();
-        blocks.loaded(NodeId(2), load.epoch, vec![entry(1, b"a")]);
+        blocks.loaded(NodeId(2), load.epoch, vec![entry(1, "a")]);
         assert!(blocks.fill(NodeId(2), range, &cache).is_err(), "it is read again");
     }
 }

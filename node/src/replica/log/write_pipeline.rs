@@ -141,13 +141,17 @@ impl<M> WritePipeline<M> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use consensus_api::{After, Entry, EntryKind, LogTime, NodeId, Op, ProposalId};
+    use consensus_api::{After, NodeId, Op};
 
     use super::*;
+    use crate::fixtures::entry;
 
     fn batch(mark: u64) -> Batch {
         [Op::Watermark(Index(mark)), Op::TruncateFrom(Index(mark))].into_iter().collect()
+    }
+
+    fn put(bytes: usize) -> Batch {
+        [Op::Put(entry(0, vec![0; bytes]))].into_iter().collect()
     }
 
     #[test]
@@ -174,10 +178,8 @@ mod tests {
 
     #[test]
     fn behind_a_large_write_the_log_gets_none() {
-        let large = Bytes::from(vec![0; UNDER_WAY_BYTES]);
-        let entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, large);
         let mut writes = WritePipeline::<()>::default();
-        writes.queue(WriteSeq(1), [Op::Put(entry)].into_iter().collect());
+        writes.queue(WriteSeq(1), put(UNDER_WAY_BYTES));
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
         writes.queue(WriteSeq(2), batch(2));
         assert!(writes.next_write().is_none());
@@ -187,14 +189,10 @@ mod tests {
 
     #[test]
     fn a_log_is_behind_until_it_has_taken_what_is_queued_and_held() {
-        let entry = |bytes| {
-            let body = Bytes::from(vec![0; bytes]);
-            Op::Put(Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body))
-        };
         let mut writes = WritePipeline::default();
-        writes.queue(WriteSeq(1), [entry(UNDER_WAY_BYTES)].into_iter().collect());
+        writes.queue(WriteSeq(1), put(UNDER_WAY_BYTES));
         assert!(writes.next_write().is_some());
-        writes.queue(WriteSeq(2), [entry(QUEUED_BYTES_MAX)].into_iter().collect());
+        writes.queue(WriteSeq(2), put(QUEUED_BYTES_MAX));
         assert!(writes.next_write().is_none() && writes.is_behind());
         writes.durable(WriteSeq(1));
         assert!(writes.next_write().is_some() && !writes.is_behind());

@@ -83,51 +83,40 @@ mod tests {
         ProposalId { node: NodeId(2), incarnation: Incarnation(1), sequence }
     }
 
-    fn no_members() -> Membership {
-        Membership::default()
+    fn take(dedup: &mut AdminDedup, sequence: u64) -> RequestState {
+        dedup.take(request(sequence), &Membership::default())
     }
 
     #[test]
     fn an_admin_request_runs_once_and_its_result_can_be_asked_for_again() {
         let mut dedup = AdminDedup::default();
-        assert_eq!(dedup.take(request(2), &no_members()), RequestState::New);
-        assert_eq!(dedup.take(request(2), &no_members()), RequestState::UnderWay);
-        assert_eq!(
-            dedup.take(request(1), &no_members()),
-            RequestState::New,
-            "it was overtaken, or lost at first"
-        );
-        dedup.ended(request(2), AdminOutcome::Done, &no_members());
-        assert_eq!(dedup.take(request(2), &no_members()), RequestState::Ended(AdminOutcome::Done));
-        assert_eq!(dedup.take(request(2), &no_members()), RequestState::Ended(AdminOutcome::Done));
-        let of_another_life = ProposalId { incarnation: Incarnation(9), ..request(2) };
-        assert_eq!(dedup.take(of_another_life, &no_members()), RequestState::New);
+        assert_eq!(take(&mut dedup, 2), RequestState::New);
+        assert_eq!(take(&mut dedup, 2), RequestState::UnderWay);
+        assert_eq!(take(&mut dedup, 1), RequestState::New, "it was overtaken, or lost at first");
+        dedup.ended(request(2), AdminOutcome::Done, &Membership::default());
+        assert_eq!(take(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
+        assert_eq!(take(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
+        let of_another_incarnation = ProposalId { incarnation: Incarnation(9), ..request(2) };
+        assert_eq!(dedup.take(of_another_incarnation, &Membership::default()), RequestState::New);
     }
 
     #[test]
     fn the_oldest_ends_are_forgotten_and_nothing_forgotten_is_taken_again() {
         let mut dedup = AdminDedup::default();
-        assert_eq!(dedup.take(request(1), &no_members()), RequestState::New);
+        assert_eq!(take(&mut dedup, 1), RequestState::New);
         for sequence in 2..=REMEMBERED_MAX as u64 + 2 {
-            dedup.take(request(sequence), &no_members());
-            dedup.ended(request(sequence), AdminOutcome::NotTaken, &no_members());
+            take(&mut dedup, sequence);
+            dedup.ended(request(sequence), AdminOutcome::NotTaken, &Membership::default());
         }
-        assert_eq!(
-            dedup.take(request(1), &no_members()),
-            RequestState::UnderWay,
-            "the oldest of all, but under way"
-        );
+        assert_eq!(take(&mut dedup, 1), RequestState::UnderWay, "the oldest of all, but under way");
         for forgotten in [2, 3] {
-            assert_eq!(
-                dedup.take(request(forgotten), &no_members()),
-                RequestState::Ended(AdminOutcome::Unknown)
-            );
+            assert_eq!(take(&mut dedup, forgotten), RequestState::Ended(AdminOutcome::Unknown));
         }
-        assert_eq!(dedup.take(request(4), &no_members()), RequestState::Ended(AdminOutcome::NotTaken));
+        assert_eq!(take(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
         // Even if all are under way, what is remembered is bounded.
         let mut busy = AdminDedup::default();
-        (1..=1000).for_each(|sequence| drop(busy.take(request(sequence), &no_members())));
+        (1..=1000).for_each(|sequence| drop(take(&mut busy, sequence)));
         assert_eq!(busy.0.values().map(|remembered| remembered.ends.len()).sum::<usize>(), REMEMBERED_MAX);
-        assert_eq!(busy.take(request(1), &no_members()), RequestState::Ended(AdminOutcome::Unknown));
+        assert_eq!(take(&mut busy, 1), RequestState::Ended(AdminOutcome::Unknown));
     }
 }

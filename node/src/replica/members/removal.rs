@@ -194,34 +194,31 @@ impl RemovalDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn of(voters: &[u64]) -> Membership {
-        Membership::of_voters(voters.iter().copied().map(NodeId)).expect("a few members")
-    }
+    use crate::fixtures::voters;
 
     fn third() -> RemovalDetector {
-        RemovalDetector::new(NodeId(3), (Index(10), of(&[1, 2, 3])), true)
+        RemovalDetector::new(NodeId(3), (Index(10), voters(&[1, 2, 3])), true)
     }
 
     #[test]
     fn a_committed_membership_without_it_removes_a_member_and_one_with_it_takes_it_back() {
         let mut detector = third();
-        detector.learn(Time(1), Index(20), of(&[1, 2]));
+        detector.learn(Time(1), Index(20), voters(&[1, 2]));
         assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(1))));
-        detector.learn(Time(2), Index(21), of(&[1, 2, 4]));
+        detector.learn(Time(2), Index(21), voters(&[1, 2, 4]));
         assert_eq!(
             detector.removed,
             Some((Removal { at: Index(20), told_by: None }, Time(1))),
             "when it was"
         );
-        detector.learn(Time(3), Index(30), of(&[1, 2, 3]));
+        detector.learn(Time(3), Index(30), voters(&[1, 2, 3]));
         assert_eq!(detector.removed, None);
     }
 
     #[test]
     fn who_leaves_at_a_place_in_the_log_is_a_member_up_to_there() {
         let mut detector = third();
-        let with_effect_from = of(&[1, 2]).with_effect_from([1, 2, 3].map(NodeId), Index(24));
+        let with_effect_from = voters(&[1, 2]).with_effect_from([1, 2, 3].map(NodeId), Index(24));
         detector.learn(Time(1), Index(20), with_effect_from.expect("a few members"));
         detector.reached(Time(2), Index(23));
         assert_eq!(detector.removed, None, "it still decides");
@@ -233,7 +230,7 @@ mod tests {
     #[test]
     fn who_was_never_a_member_was_not_removed() {
         let mut detector = RemovalDetector::new(NodeId(4), (Index(0), Membership::default()), false);
-        detector.learn(Time(1), Index(10), of(&[1, 2, 3]));
+        detector.learn(Time(1), Index(10), voters(&[1, 2, 3]));
         assert_eq!(detector.removed, None, "it is on its way to the entry that adds it");
     }
 
@@ -241,7 +238,7 @@ mod tests {
     fn an_initial_member_with_a_new_disk_was_not_removed() {
         let mut detector = third();
         detector.begin(Membership::default());
-        detector.learn(Time(1), Index(10), of(&[1, 2]));
+        detector.learn(Time(1), Index(10), voters(&[1, 2]));
         assert_eq!(detector.removed, None);
     }
 
@@ -250,7 +247,7 @@ mod tests {
         let every = Duration::from_nanos(10);
         let mut detector = third();
         assert!(!detector.asks_for_vote(Time(1), every), "it has its vote");
-        detector.learn(Time(1), Index(20), of(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"));
+        detector.learn(Time(1), Index(20), voters(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"));
         let asked = [1, 2, 10, 11, 12].map(|now| detector.asks_for_vote(Time(now), every));
         assert_eq!(asked, [true, false, false, true, false]);
         assert_eq!(detector.next_deadline(), Time(11));

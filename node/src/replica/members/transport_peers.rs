@@ -103,30 +103,35 @@ mod tests {
     use consensus_api::{Entry, EntryKind, LogTime, Op, ProposalId, StoreId};
 
     use super::*;
+    use crate::fixtures::voters;
 
     fn to(address: &str) -> Action {
         Action::SetAddress(NodeId(2), Some(address.to_owned()))
     }
 
+    /// What the transport is to do after an update with these members.
+    fn update(peers: &mut TransportPeers, now: Time, members: &Membership, commit: u64) -> Vec<Action> {
+        let mut actions = Vec::new();
+        peers.update(now, (members, Index(commit)), &mut actions);
+        actions
+    }
+
     #[test]
     fn the_transport_learns_new_addresses_at_once_and_forgets_removed_members_later() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
-        let three = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
-        let mut out = Vec::new();
-        peers.update(Time(0), (&three, Index::ZERO), &mut out);
-        assert_eq!(out, [], "nothing is known of them");
-        let described = three.clone().with_address(NodeId(2), "b:1").unwrap();
-        peers.update(Time(1), (&described, Index::ZERO), &mut out);
-        peers.update(Time(2), (&described, Index::ZERO), &mut out);
-        assert_eq!(std::mem::take(&mut out), [to("b:1")]);
-        let two = Membership::of_voters([1, 3].map(NodeId)).unwrap();
-        peers.update(Time(3), (&two, Index::ZERO), &mut out);
-        assert_eq!(out, []);
+        let (two, three) = (voters(&[1, 3]), voters(&[1, 2, 3]));
+        assert_eq!(update(&mut peers, Time(0), &three, 0), [], "nothing is known of them");
+        let described = three.with_address(NodeId(2), "b:1").unwrap();
+        assert_eq!(update(&mut peers, Time(1), &described, 0), [to("b:1")]);
+        assert_eq!(update(&mut peers, Time(2), &described, 0), []);
+        assert_eq!(update(&mut peers, Time(3), &two, 0), []);
         let at = peers.next_deadline();
-        peers.update(at, (&two, Index::ZERO), &mut out);
-        assert_eq!(std::mem::take(&mut out), [Action::SetAddress(NodeId(2), None)]);
-        peers.update(at, (&described, Index::ZERO), &mut out);
-        assert_eq!(out, [to("b:1")], "and are passed on anew when they come back");
+        assert_eq!(update(&mut peers, at, &two, 0), [Action::SetAddress(NodeId(2), None)]);
+        assert_eq!(
+            update(&mut peers, at, &described, 0),
+            [to("b:1")],
+            "and are passed on anew when they come back"
+        );
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
@@ -134,26 +139,21 @@ mod tests {
     #[test]
     fn no_peer_is_forgotten_for_want_of_a_membership() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
-        let three = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
-        let mut out = Vec::new();
-        peers.update(Time(0), (&three, Index::ZERO), &mut out);
-        peers.update(Time(1), (&Membership::default(), Index::ZERO), &mut out);
-        assert_eq!((peers.next_deadline(), out), (Time::MAX, Vec::new()));
+        assert_eq!(update(&mut peers, Time(0), &voters(&[1, 2, 3]), 0), []);
+        assert_eq!(update(&mut peers, Time(1), &Membership::default(), 0), []);
+        assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
     /// A member that is added again has another disk, or will have one, which its old disk must not keep out.
     #[test]
     fn the_transport_learns_of_a_new_disk_of_a_member() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
-        let three = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
+        let three = voters(&[1, 2, 3]);
         let known = three.clone().with_store(NodeId(2), StoreId(7)).unwrap();
-        let two = Membership::of_voters([1, 3].map(NodeId)).unwrap();
+        let two = voters(&[1, 3]);
         let anew = three.clone().with_store(NodeId(2), StoreId(8)).unwrap();
-        let told = [&three, &known, &known, &two, &three, &anew, &three].map(|members| {
-            let mut out = Vec::new();
-            peers.update(Time(0), (members, Index::ZERO), &mut out);
-            out
-        });
+        let told = [&three, &known, &known, &two, &three, &anew, &three]
+            .map(|members| update(&mut peers, Time(0), members, 0));
         let change = |store| vec![Action::SetStore(NodeId(2), store)];
         let (first, again) = (change(Some(StoreId(7))), change(Some(StoreId(8))));
         assert_eq!(told, [vec![], first, vec![], change(None), vec![], again, change(None)]);
@@ -162,20 +162,13 @@ mod tests {
     /// The others may have committed something else at that index.
     #[test]
     fn where_the_log_says_that_members_are_counts_until_it_is_known_what_was_chosen() {
-        let at = |address| {
-            let two = Membership::of_voters([1, 2].map(NodeId)).unwrap();
-            two.with_address(NodeId(2), address).unwrap()
-        };
+        let at = |address| voters(&[1, 2]).with_address(NodeId(2), address).unwrap();
         let mut outline = LogSummary::default();
         let (proposal, time) = (ProposalId::default(), LogTime::ZERO);
         let moved = Entry::new(EntryKind::Membership, 0, proposal, time, at("b:1").encode());
         outline.replay(&Op::Put(Entry { index: Index(7), ..moved }));
         let mut peers = TransportPeers::new(Duration::from_secs(1), &outline);
-        let told = [0, 6, 7, 8].map(|commit| {
-            let mut out = Vec::new();
-            peers.update(Time(0), (&at("a:1"), Index(commit)), &mut out);
-            out
-        });
+        let told = [0, 6, 7, 8].map(|commit| update(&mut peers, Time(0), &at("a:1"), commit));
         assert_eq!(told, [vec![to("b:1")], vec![], vec![to("a:1")], vec![]]);
     }
 }

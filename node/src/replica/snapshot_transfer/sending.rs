@@ -227,6 +227,14 @@ mod tests {
         Chunk { mark, total: TOTAL, offset, bytes: Bytes::from_static(b"x") }
     }
 
+    /// A transfer whose first piece is sent.
+    fn begun() -> Transfers {
+        let mut transfers = Transfers::new(RETRY_AFTER);
+        let first = transfers.begin(PEER).expect("it is new");
+        assert!(transfers.sent(Time::ZERO, PEER, &chunk(first.offset)));
+        transfers
+    }
+
     /// Sends a snapshot of eight pieces over a lane that takes `piece_takes` for each. Returns how many were sent, and when it ended.
     fn send(piece_takes: Duration) -> (u64, Time) {
         let mut transfers = Transfers::new(RETRY_AFTER);
@@ -271,9 +279,7 @@ mod tests {
 
     #[test]
     fn a_piece_without_an_answer_is_sent_again_and_given_up_in_the_end() {
-        let mut transfers = Transfers::new(RETRY_AFTER);
-        let first = transfers.begin(PEER).expect("it is new");
-        assert!(transfers.sent(Time::ZERO, PEER, &chunk(first.offset)));
+        let mut transfers = begun();
         for _ in 0..ATTEMPTS_MAX {
             let now = transfers.next_deadline();
             let again = transfers.overdue(now).expect("it is overdue").expect("it is sent again");
@@ -286,9 +292,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_is_gone_is_given_up_sooner() {
-        let mut transfers = Transfers::new(RETRY_AFTER);
-        let first = transfers.begin(PEER).expect("it is new");
-        assert!(transfers.sent(Time::ZERO, PEER, &chunk(first.offset)));
+        let mut transfers = begun();
         transfers.is_within_reach(Time(1), PEER, false);
         transfers.is_within_reach(Time(2), PEER, true);
         transfers.is_within_reach(Time(3), PEER, false);
@@ -306,9 +310,7 @@ mod tests {
     /// Not every transport reports that a peer is back.
     #[test]
     fn a_peer_that_was_gone_and_answers_is_not_given_up() {
-        let mut transfers = Transfers::new(RETRY_AFTER);
-        let first = transfers.begin(PEER).expect("it is new");
-        assert!(transfers.sent(Time::ZERO, PEER, &chunk(first.offset)));
+        let mut transfers = begun();
         transfers.is_within_reach(Time(1), PEER, false);
         transfers.taken(Time(2), PEER, chunk(0).mark.index, 5).expect("the next piece");
         assert_eq!(transfers.next_deadline(), Time::MAX, "it is being read");
@@ -328,9 +330,7 @@ mod tests {
 
     #[test]
     fn a_receiver_that_begins_anew_says_where_to_go_on() {
-        let mut transfers = Transfers::new(RETRY_AFTER);
-        let _first = transfers.begin(PEER);
-        assert!(transfers.sent(Time::ZERO, PEER, &chunk(0)));
+        let mut transfers = begun();
         assert_eq!(transfers.taken(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
         assert!(transfers.sent(Time(2), PEER, &chunk(3)));
         assert_eq!(transfers.taken(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));

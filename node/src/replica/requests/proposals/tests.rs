@@ -1,24 +1,29 @@
 //! When proposals are sent, retried and ended.
 
-use consensus_api::{ClusterName, EngineName, Incarnation, NodeId, StoreId};
+use consensus_api::NodeId;
 
 use super::*;
+use crate::fixtures::identity;
 
 fn proposals() -> Proposals<&'static str> {
-    let cluster = ClusterName::new("x").unwrap();
-    let (node, engine, store, incarnation) = (NodeId(1), EngineName("x"), StoreId(1), Incarnation(1));
-    let identity = Identity { cluster, node, engine, store, incarnation };
-    Proposals::new(identity, Duration::from_secs(1), 1024)
+    Proposals::new(identity(), Duration::from_secs(1), 1024)
+}
+
+/// Proposes a command in an entry of its own.
+fn propose(
+    proposals: &mut Proposals<&'static str>,
+    ticket: &'static str,
+    generation: Generation,
+) -> ProposalId {
+    proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), ticket);
+    proposals.next_entry(LogTime::ZERO, generation).unwrap().proposal
 }
 
 #[test]
 fn what_an_earlier_leadership_has_is_waited_for_until_its_fate_is_known() {
     let [earlier, later] = [1, 2].map(|round| Generation::new(round, NodeId(1)));
     let mut proposals = proposals();
-    let entries = ["first", "second"].map(|ticket| {
-        proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), ticket);
-        proposals.next_entry(LogTime::ZERO, later).unwrap().proposal
-    });
+    let entries = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, later));
     assert!(!proposals.waits_for_earlier(later));
     proposals.accepted(entries[1].sequence, earlier);
     assert!(proposals.waits_for_earlier(later));
@@ -31,12 +36,7 @@ fn what_an_earlier_leadership_has_is_waited_for_until_its_fate_is_known() {
 #[test]
 fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
     let mut proposals = proposals();
-    let propose = |proposals: &mut Proposals<&'static str>, ticket| {
-        proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), ticket);
-        let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
-        entry.proposal
-    };
-    let (first, second) = (propose(&mut proposals, "first"), propose(&mut proposals, "second"));
+    let [first, second] = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));
     // The leader refused the first, and took the second.
     proposals.not_taken(first.sequence);
     assert!(proposals.take(second).eq([Some("second")]));
@@ -48,10 +48,8 @@ fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
 #[test]
 fn what_goes_again_waits_for_the_later_and_not_for_the_earlier() {
     let mut proposals = proposals();
-    let sequences = ["lost", "second", "third"].map(|ticket| {
-        proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), ticket);
-        proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap().proposal.sequence
-    });
+    let sequences =
+        ["lost", "second", "third"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO).sequence);
     proposals.not_taken(sequences[1]);
     assert!(!proposals.may_propose(), "the third is under way");
     proposals.not_taken(sequences[2]);

@@ -1,0 +1,36 @@
+//! What the unit tests of several modules set up.
+
+use bytes::Bytes;
+use consensus_api::{
+    ApplyContext, ClusterName, EngineName, Entry, EntryKind, Identity, Incarnation, Index, LogTime,
+    Membership, NodeId, ProposalId, StateMachine, StoreId, snapshot_with_serde,
+};
+
+/// A state machine without a state.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Idle;
+
+impl StateMachine for Idle {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+    snapshot_with_serde!();
+}
+
+/// The identity of node 1.
+pub(crate) fn identity() -> Identity {
+    let (cluster, engine) = (ClusterName::new("x").unwrap(), EngineName("x"));
+    Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
+}
+
+pub(crate) fn voters(ids: &[u64]) -> Membership {
+    Membership::of_voters(ids.iter().copied().map(NodeId)).unwrap()
+}
+
+/// An entry that counts as one command, whatever its body is.
+pub(crate) fn entry(index: u64, body: impl Into<Bytes>) -> Entry {
+    let entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.into());
+    Entry { index: Index(index), ..entry }
+}
