@@ -16,6 +16,12 @@ fn decoder() -> Decoder {
     decoder
 }
 
+/// The header of a first frame that claims a head and a body of these lengths.
+fn claiming(version: u8, kind: Kind, (head_len, body_len): (u32, u32)) -> Header {
+    let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
+    Header { version, kind, flags: 1, lane: 0, head_len, body_len, group, sequence, payload_checksum }
+}
+
 fn frames() -> impl Strategy<Value = Vec<Frame>> {
     let part = || vec(any::<u8>(), 0..200).prop_map(Bytes::from);
     vec((part(), part()).prop_map(|(head, body)| Frame { head, body }), 0..6)
@@ -120,17 +126,7 @@ fn every_single_bit_counts() {
 
 #[test]
 fn a_length_is_checked_before_anything_is_allocated() {
-    let header = Header {
-        version: 1,
-        kind: Kind::Message as u8,
-        flags: 1,
-        lane: 0,
-        head_len: u32::MAX,
-        body_len: u32::MAX,
-        group: 0,
-        sequence: 0,
-        payload_checksum: 0,
-    };
+    let header = claiming(1, Kind::Message, (u32::MAX, u32::MAX));
     let mut decoder = decoder();
     decoder.bytes.extend_from_slice(&header.encode());
     let bytes = 2 * u64::from(u32::MAX);
@@ -162,17 +158,7 @@ fn an_unknown_caller_gets_little_memory() {
     const ROOM_BYTES: usize = 4 << 10;
     for claimed in [0, 1, 1_024, 1_025, 1 << 24, u32::MAX] {
         let mut decoder = Decoder::new(1_024);
-        let header = Header {
-            version: 0,
-            kind: Kind::Hello as u8,
-            flags: 1,
-            lane: 0,
-            head_len: claimed,
-            body_len: 0,
-            group: 0,
-            sequence: 0,
-            payload_checksum: 0,
-        };
+        let header = claiming(0, Kind::Hello, (claimed, 0));
         decoder.feed(&header.encode());
         let too_large = matches!(decoder.next(), Err(FrameError::TooLarge { .. }));
         assert_eq!(too_large, claimed > 1_024);
