@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
-    Entry, Generation, Index, Membership, NodeId, Op, SnapshotMark, record,
+    Entry, Generation, Index, Membership, Op, SnapshotMark, record,
     record::{
         RecordError,
         run::{self, Joint, Run},
@@ -88,8 +88,7 @@ fn position(index: Index, generation: Generation) -> [u8; 24] {
     let mut bytes = [0; 24];
     let mut out = &mut bytes[..];
     out.put_u64_le(index.0);
-    out.put_u64_le(generation.round);
-    out.put_u64_le(generation.node.0);
+    generation.encode(&mut out);
     bytes
 }
 
@@ -303,14 +302,14 @@ fn check(found: u32, stated: u32, what: impl Fn() -> String) -> Result<(), Strin
     Err(format!("{} checksum {found:08x} instead of {stated:08x}", what()))
 }
 
+const TOO_SHORT: &str = "an operation is shorter than its kind requires";
+
 fn take_u64(payload: &mut &[u8]) -> Result<u64, String> {
-    payload.try_get_u64_le().map_err(|_| "an operation is shorter than its kind requires".to_owned())
+    payload.try_get_u64_le().map_err(|_| TOO_SHORT.to_owned())
 }
 
 fn take_position(payload: &mut &[u8]) -> Result<(Index, Generation), String> {
-    let index = Index(take_u64(payload)?);
-    let round = take_u64(payload)?;
-    Ok((index, Generation::new(round, NodeId(take_u64(payload)?))))
+    Ok((Index(take_u64(payload)?), Generation::decode(payload).map_err(|_| TOO_SHORT)?))
 }
 
 #[cfg(test)]

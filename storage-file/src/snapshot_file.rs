@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::mutation::mutated;
-use consensus_api::{Generation, Index, Membership, NodeId, SnapshotMark, StorageError};
+use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 
 use crate::disk::{File, Folder, is_full};
 use crate::recycled::Recycled;
@@ -63,9 +63,9 @@ impl UnfinishedFile {
         header.put_u32_le(membership.len() as u32);
         header.put_u32_le(BLOCK_BYTES as u32);
         header.put_u64_le(salt);
-        for number in [mark.index.0, mark.generation.round, mark.generation.node.0, 0] {
-            header.put_u64_le(number);
-        }
+        header.put_u64_le(mark.index.0);
+        mark.generation.encode(&mut header);
+        header.put_u64_le(0);
         header.put_slice(&membership);
         let checksum = checksum(0, FORMAT_VERSION.into(), &header[16..]);
         header[12..16].copy_from_slice(&checksum.to_le_bytes());
@@ -261,8 +261,7 @@ fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> 
     }
     let salt = from.get_u64_le();
     let index = Index(from.get_u64_le());
-    let round = from.get_u64_le();
-    let generation = Generation::new(round, NodeId(from.get_u64_le()));
+    let generation = Generation::decode(&mut from).ok()?;
     let membership = Membership::decode(bytes.get(HEADER_BYTES..start)?).ok()?;
     Some(Ok((SnapshotMark { index, generation, membership }, salt, start as u64)))
 }
