@@ -92,7 +92,7 @@ async fn refusal(stream: &mut Socket) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&reason).into_owned())
 }
 
-/// Greets a client as a member of `cluster`. Returns what the client may do, and its place among the clients; `None` if it was refused.
+/// Greets a client as a member of `cluster`. Returns what the client may do, and its permit to be connected; `None` if it was refused.
 pub(crate) async fn admit<P>(
     stream: &mut Socket,
     cluster: &str,

@@ -55,7 +55,7 @@ impl DiscoveryOptions {
         let discovery = config.start(cluster, &self.seeds, listen, folder).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         console::print(format_args!("looks for cluster {cluster} at {}", self.seeds.join(", ")));
-        let place = discovery.assignment().await.map_err(|error| error.to_string())?;
-        Ok(Some((discovery, place)))
+        let assignment = discovery.assignment().await.map_err(|error| error.to_string())?;
+        Ok(Some((discovery, assignment)))
     }
 }

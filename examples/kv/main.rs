@@ -200,8 +200,8 @@ async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
     let (cluster, listen) = (&options.common.cluster, peer_listener.local_addr());
     let found = options.discovery.find(cluster, listen, &options.data, &shown).await?;
-    let (id, peers, members, joins) = if let Some((_, place)) = &found {
-        (place.node, place.peers.clone().into(), place.members.clone(), place.joins)
+    let (id, peers, members, joins) = if let Some((_, assignment)) = &found {
+        (assignment.node, assignment.peers.clone().into(), assignment.members.clone(), assignment.joins)
     } else {
         let peers = options.members(joins).map_err(of_node)?;
         let members = peers.iter().map(|(id, _)| id).collect();

@@ -91,8 +91,8 @@ impl BatchHeader {
 }
 
 fn header_checksum(bytes: &[u8; HEADER_BYTES], seed: Seed, offset: u64) -> u32 {
-    let place = crc32c::crc32c_append(seed.0, &offset.to_le_bytes());
-    crc32c::crc32c_append(place, &bytes[8..])
+    let of_offset = crc32c::crc32c_append(seed.0, &offset.to_le_bytes());
+    crc32c::crc32c_append(of_offset, &bytes[8..])
 }
 
 /// The position of a batch, and its header but for what describes the operations.
@@ -163,27 +163,27 @@ impl Body {
     }
 
     /// Writes the header of a batch with this body, for this position. Returns the header's checksum.
-    pub(crate) fn seal(self, batch: &mut [u8], place: &BatchPosition) -> u32 {
+    pub(crate) fn seal(self, batch: &mut [u8], position: &BatchPosition) -> u32 {
         let body_bytes = (batch.len() - HEADER_BYTES) as u32;
         let Self { op_count, ops_checksum } = self;
-        let header = BatchHeader { body_bytes, op_count, ops_checksum, ..place.header };
-        let (bytes, checksum) = header.encode(place.seed, place.offset);
+        let header = BatchHeader { body_bytes, op_count, ops_checksum, ..position.header };
+        let (bytes, checksum) = header.encode(position.seed, position.offset);
         batch[..HEADER_BYTES].copy_from_slice(&bytes);
         checksum
     }
 }
 
 /// Appends a batch with `padding` zeros after its operations. Returns its header's checksum.
-pub(crate) fn encode(ops: &[Op], padding: usize, place: &BatchPosition, out: &mut Vec<u8>) -> u32 {
+pub(crate) fn encode(ops: &[Op], padding: usize, position: &BatchPosition, out: &mut Vec<u8>) -> u32 {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     let mut body = Body::default();
     let mut rest = ops;
     while !rest.is_empty() {
-        rest = &rest[body.push(rest, place.seed, out)..];
+        rest = &rest[body.push(rest, position.seed, out)..];
     }
     out.put_bytes(0, padding);
-    body.seal(&mut out[start..], place)
+    body.seal(&mut out[start..], position)
 }
 
 /// Hands each operation of a batch to `each`, with its offset in the body and its length. On an error the whole batch is invalid,

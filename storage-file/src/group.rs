@@ -63,20 +63,20 @@ impl Group {
     }
 
     /// Writes the header of a batch, now that its position is known. Returns the header's checksum.
-    pub(crate) fn seal(&mut self, number: usize, place: &BatchPosition) -> u32 {
+    pub(crate) fn seal(&mut self, number: usize, position: &BatchPosition) -> u32 {
         let batch = &mut self.batches[number];
         let bytes = &mut self.bytes[batch.start..batch.end];
-        if batch.seed != place.seed {
+        if batch.seed != position.seed {
             // The log has moved on to another segment in the meantime.
-            batch.body = Body::seed_again(&mut bytes[HEADER_BYTES..], place.seed);
-            batch.seed = place.seed;
+            batch.body = Body::seed_again(&mut bytes[HEADER_BYTES..], position.seed);
+            batch.seed = position.seed;
         }
-        batch.body.seal(bytes, place)
+        batch.body.seal(bytes, position)
     }
 
     /// Appends a batch without operations, padded with this many zeros. Returns its header's checksum.
-    pub(crate) fn fill(&mut self, zeros: usize, place: &BatchPosition) -> u32 {
-        batch::encode(&[], zeros, place, &mut self.bytes)
+    pub(crate) fn fill(&mut self, zeros: usize, position: &BatchPosition) -> u32 {
+        batch::encode(&[], zeros, position, &mut self.bytes)
     }
 
     pub(crate) fn leave_blank(&mut self, zeros: usize) {

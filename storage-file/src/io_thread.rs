@@ -29,12 +29,12 @@ pub(crate) struct IoThread {
 }
 
 impl IoThread {
-    /// A worker without a thread, for the log in `folder`.
+    /// Runs jobs on the calling thread, for the log in `folder`.
     pub(crate) fn inline(folder: &Path, shared: &Arc<Shared>) -> Self {
         Self { thread: None, folder: folder.into(), shared: shared.clone() }
     }
 
-    /// A worker with a thread.
+    /// Runs jobs on a thread of its own.
     pub(crate) fn spawn(name: &str, folder: &Path, shared: &Arc<Shared>) -> Result<Self, StorageError> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let run = move || queue.into_iter().for_each(|job| job());

@@ -108,7 +108,7 @@ impl FileLog {
         let held = folder.lock(LOCK).map_err(StorageError::io("cannot lock", path.join(LOCK)))?;
         let lock = held.ok_or_else(|| StorageError::Locked { path: path.clone() })?;
         let shared = Arc::default();
-        let worker = |name| {
+        let io_thread = |name| {
             if config.inline {
                 Ok(IoThread::inline(&path, &shared))
             } else {
@@ -118,10 +118,10 @@ impl FileLog {
         Ok(Self {
             config,
             queue: Arc::default(),
-            reads: worker("quorate-reads")?,
+            reads: io_thread("quorate-reads")?,
             resources: Resources {
-                background: worker("quorate-files")?,
-                spares: worker("quorate-spares")?,
+                background: io_thread("quorate-files")?,
+                spares: io_thread("quorate-spares")?,
                 recycled: Arc::new(Recycled::new(folder.clone(), config.segment_bytes)),
                 segment_bytes: config.segment_bytes,
                 folder,
@@ -217,14 +217,14 @@ impl LogStorage for FileLog {
         FileReader {
             folder: self.resources.folder.clone(),
             shared: self.resources.shared.clone(),
-            worker: self.reads.clone(),
+            io_thread: self.reads.clone(),
         }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
         Box::new(FileSnapshots {
             parent: self.resources.folder.clone(),
-            worker: self.resources.background.clone(),
+            io_thread: self.resources.background.clone(),
             recycled: self.resources.recycled.clone(),
             begun: self.snapshots_begun.clone(),
         })

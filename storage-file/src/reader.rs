@@ -33,7 +33,7 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 pub struct FileReader {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) worker: IoThread,
+    pub(crate) io_thread: IoThread,
 }
 
 impl fmt::Debug for FileReader {
@@ -51,7 +51,7 @@ impl LogReader for FileReader {
             return Ok(Vec::new());
         }
         let folder = self.folder.clone();
-        self.worker.run(move || read(&*folder, &extents, bytes_max)).await
+        self.io_thread.run(move || read(&*folder, &extents, bytes_max)).await
     }
 }
 

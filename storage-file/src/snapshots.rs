@@ -46,7 +46,7 @@ const ARRIVING: &str = ".part";
 /// The snapshots beside a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
     pub(crate) parent: Arc<dyn Folder>,
-    pub(crate) worker: IoThread,
+    pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Numbers the unfinished files; shared by all handles of one log.
     pub(crate) begun: Arc<AtomicU64>,
@@ -59,10 +59,10 @@ impl FileSnapshots {
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let parent = self.parent.clone();
-        let unfinished = self.worker.run(move || make(folder(&*parent)?)).await?;
+        let unfinished = self.io_thread.run(move || make(folder(&*parent)?)).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
-        let unfinished = Held::new(Mutex::new(unfinished), &self.worker);
-        Ok(Box::new(FileSnapshotWriter { unfinished, worker: self.worker.clone(), len }))
+        let unfinished = Held::new(Mutex::new(unfinished), &self.io_thread);
+        Ok(Box::new(FileSnapshotWriter { unfinished, len }))
     }
 }
 
@@ -208,16 +208,15 @@ impl SnapshotStorage for FileSnapshots {
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let parent = self.parent.clone();
-        let opened = self.worker.run(move || {
+        let opened = self.io_thread.run(move || {
             let folder = folder(&*parent)?;
             let Some(file) = newest_file(&*folder)? else { return Ok(None) };
             let path = folder.path().join(name(file.mark().index.0));
             Ok(Some((file, Blocks::claim(&path).map_err(StorageError::io("cannot open", &path))?)))
         });
-        let worker = self.worker.clone();
         let opened = opened.await?;
         Ok(opened
-            .map(|file| Box::new(FileSnapshotReader { file: Held::new(file, &worker), worker }) as Box<_>))
+            .map(|file| Box::new(FileSnapshotReader { file: Held::new(file, &self.io_thread) }) as Box<_>))
     }
 }
 
@@ -298,16 +297,16 @@ impl Drop for UnfinishedSnapshot {
     }
 }
 
-/// An open file that is released in the worker's thread: closing a removed file of many GB takes a while, and would block a runtime.
+/// An open file that is released on the I/O thread: closing a removed file of many GB takes a while, and would block a runtime.
 struct Held<T: Send + Sync + 'static> {
     /// `None` only while it is being dropped.
     value: Option<Arc<T>>,
-    worker: IoThread,
+    io_thread: IoThread,
 }
 
 impl<T: Send + Sync + 'static> Held<T> {
-    fn new(value: T, worker: &IoThread) -> Self {
-        Self { value: Some(Arc::new(value)), worker: worker.clone() }
+    fn new(value: T, io_thread: &IoThread) -> Self {
+        Self { value: Some(Arc::new(value)), io_thread: io_thread.clone() }
     }
 }
 
@@ -322,13 +321,12 @@ impl<T: Send + Sync + 'static> Deref for Held<T> {
 impl<T: Send + Sync + 'static> Drop for Held<T> {
     fn drop(&mut self) {
         let value = self.value.take();
-        self.worker.post(move || drop(value));
+        self.io_thread.post(move || drop(value));
     }
 }
 
 struct FileSnapshotWriter {
     unfinished: Held<Mutex<UnfinishedSnapshot>>,
-    worker: IoThread,
     len: u64,
 }
 
@@ -343,21 +341,20 @@ impl SnapshotWriter for FileSnapshotWriter {
             return Err(StorageError::Unsupported { what: "a chunk of a snapshot is at most 1 MiB" });
         }
         let (unfinished, bytes) = (Arc::clone(&self.unfinished), chunk.len() as u64);
-        self.worker.run(move || lock(&unfinished).append(&chunk)).await?;
+        self.unfinished.io_thread.run(move || lock(&unfinished).append(&chunk)).await?;
         self.len += bytes;
         Ok(())
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
         let unfinished = Arc::clone(&self.unfinished);
-        self.worker.run(move || lock(&unfinished).finish()).await
+        self.unfinished.io_thread.run(move || lock(&unfinished).finish()).await
     }
 }
 
 struct FileSnapshotReader {
     /// With the claim that keeps it whole once a newer snapshot has replaced it.
     file: Held<(FinishedFile, Option<Blocks>)>,
-    worker: IoThread,
 }
 
 #[async_trait]
@@ -372,6 +369,6 @@ impl SnapshotReader for FileSnapshotReader {
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let file = Arc::clone(&self.file);
-        self.worker.run(move || file.0.read_at(offset, bytes_max)).await
+        self.file.io_thread.run(move || file.0.read_at(offset, bytes_max)).await
     }
 }

@@ -20,7 +20,7 @@ use crate::shared::{Shared, lock};
 pub(crate) use allocation::{Allocation, adopt, prepare};
 
 pub(crate) struct Spare {
-    worker: IoThread,
+    io_thread: IoThread,
     preallocator: Arc<Preallocator>,
 }
 
@@ -57,7 +57,7 @@ impl Spare {
     pub(crate) fn new(
         folder: Arc<dyn Folder>,
         segment_bytes: u64,
-        worker: IoThread,
+        io_thread: IoThread,
         shared: Arc<Shared>,
         recycled: Arc<Recycled>,
         ready: Option<Arc<dyn File>>,
@@ -70,7 +70,7 @@ impl Spare {
             state: Mutex::new(State { ready: ready.map(Ok), ..State::default() }),
             wanted_bytes: AtomicU64::new(0),
         };
-        Self { worker, preallocator: Arc::new(preallocator) }
+        Self { io_thread, preallocator: Arc::new(preallocator) }
     }
 
     /// Begins to prepare segment `seq`, unless that is under way or done, and fills this much of it for now. If there was no space to
@@ -103,7 +103,7 @@ impl Spare {
 
     fn post(&self, job: impl FnOnce(&Preallocator) + Send + 'static) {
         let preallocator = self.preallocator.clone();
-        self.worker.post(move || job(&preallocator));
+        self.io_thread.post(move || job(&preallocator));
     }
 
     /// Whether the requested spare is ready or has failed.

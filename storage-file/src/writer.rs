@@ -90,7 +90,7 @@ pub(crate) struct Writer {
     removable: Option<u64>,
     /// The previous segment, to be sealed once the current one is synced.
     unsealed: Option<Seal>,
-    place_renewed_at: Instant,
+    copy_guard_renewed_at: Instant,
 }
 
 impl Writer {
@@ -161,14 +161,14 @@ impl Writer {
             part.replay(&mut self.outline);
         }
         self.is_fresh = false;
-        let place = self.place(false);
-        let checksum = self.group.seal(number, &place);
+        let position = self.position(false);
+        let checksum = self.group.seal(number, &position);
         if self.run.is_empty() {
             self.run = batch.start..batch.start;
         }
         assert_eq!(self.run.end, batch.start, "the bytes of one write are contiguous");
         self.run.end = batch.end;
-        self.placed.push((place.offset + batch::HEADER_BYTES as u64, self.segment.clone()));
+        self.placed.push((position.offset + batch::HEADER_BYTES as u64, self.segment.clone()));
         self.advance(bytes, checksum);
         Ok(true)
     }
@@ -235,11 +235,11 @@ impl Writer {
     fn encode(&mut self, ops: &[Op], padding: usize, is_end: bool) {
         assert!(self.run.is_empty(), "what is written is written in order");
         let before = self.buffer.len();
-        let checksum = batch::encode(ops, padding, &self.place(is_end), &mut self.buffer);
+        let checksum = batch::encode(ops, padding, &self.position(is_end), &mut self.buffer);
         self.advance((self.buffer.len() - before) as u64, checksum);
     }
 
-    fn place(&self, is_end: bool) -> BatchPosition {
+    fn position(&self, is_end: bool) -> BatchPosition {
         let needed = self.segment.header.seq - self.oldest_claimed;
         let header = BatchHeader {
             seq: self.next_batch,
@@ -334,8 +334,8 @@ impl Writer {
 
     /// Called after writes: outdates older copies of the folder, at the interval [`COPIES_PASS_FOR`].
     pub(crate) fn outdate_copies(&mut self) {
-        if self.place_renewed_at.elapsed() >= COPIES_PASS_FOR {
-            self.renew_place();
+        if self.copy_guard_renewed_at.elapsed() >= COPIES_PASS_FOR {
+            self.renew_copy_guard();
         }
     }
 
@@ -343,7 +343,7 @@ impl Writer {
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
         self.mark(Mark::Closed)?;
         self.sync()?;
-        self.renew_place();
+        self.renew_copy_guard();
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use super::{Encoded, Group};
 use crate::batch::{self, BatchHeader, BatchPosition};
 use crate::operation::Seed;
 
-fn place(seed: Seed, offset: u64) -> BatchPosition {
+fn position(seed: Seed, offset: u64) -> BatchPosition {
     let header =
         BatchHeader { seq: 7, durable_seq: 5, prev_checksum: 11, file_pages: 13, ..Default::default() };
     BatchPosition { seed, offset, header }
@@ -57,9 +57,9 @@ fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
         for (seed, offset) in [(first, 4096), (second, 8192), (first, 12_288)] {
             for (number, batch) in batches().iter().enumerate().filter(|(_, batch)| !batch.is_empty()) {
                 let mut expected = Vec::new();
-                let place = place(seed, offset);
-                let checksum = batch::encode(batch.ops(), 0, &place, &mut expected);
-                assert_eq!(group.seal(number, &place), checksum, "{number}");
+                let position = position(seed, offset);
+                let checksum = batch::encode(batch.ops(), 0, &position, &mut expected);
+                assert_eq!(group.seal(number, &position), checksum, "{number}");
                 let range = group.batches()[number].start..group.batches()[number].end;
                 assert!(group.bytes()[range] == expected, "{number}: the bytes differ");
             }

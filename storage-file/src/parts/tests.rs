@@ -73,9 +73,9 @@ impl Written {
     fn write(&mut self, ops: &[Op], padding: usize) -> u64 {
         self.seq += 1;
         let header = BatchHeader { seq: self.seq, ..BatchHeader::default() };
-        let place = BatchPosition { seed: self.segment.seed, offset: self.end, header };
+        let position = BatchPosition { seed: self.segment.seed, offset: self.end, header };
         let mut bytes = Vec::new();
-        batch::encode(ops, padding, &place, &mut bytes);
+        batch::encode(ops, padding, &position, &mut bytes);
         let file = self.segment.file(&*SimulatedDisk::new(1).folder("/log")).unwrap();
         file.write_at(&bytes, self.end).unwrap();
         let body_at = self.end + HEADER_BYTES as u64;

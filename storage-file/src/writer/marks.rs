@@ -29,8 +29,8 @@ impl Writer {
             && self.run.end == self.group.bytes().len()
             && self.fits(filled - self.end + self.kept_bytes() / 4)
         {
-            let place = self.place(false);
-            let checksum = self.group.fill((filled - self.end - MARK_BYTES) as usize, &place);
+            let position = self.position(false);
+            let checksum = self.group.fill((filled - self.end - MARK_BYTES) as usize, &position);
             self.run.end = self.group.bytes().len();
             self.advance(filled - self.end, checksum);
         }

@@ -108,12 +108,12 @@ impl Writer {
             oldest_claimed: 0,
             removable: None,
             unsealed: None,
-            place_renewed_at: Instant::now(),
+            copy_guard_renewed_at: Instant::now(),
             folder,
         };
         writer.continue_after(&last)?;
         if writer.unsealed.is_none() {
-            writer.renew_place(); // otherwise that is done with the seal
+            writer.renew_copy_guard(); // otherwise that is done with the seal
         }
         if !writer.sync()? {
             return Err(StorageError::Full { path: writer.folder.path().to_owned() });
@@ -227,8 +227,8 @@ impl Writer {
             reach: u32::try_from(before.seq - oldest_needed + 1).unwrap_or(0),
             ..BatchHeader::default()
         };
-        let place = BatchPosition { seed: segment.seed, offset: segment::HEADER_BYTES, header };
-        let Some(checksum) = copy_operations(old, last.segment.seed, &place, &mut page) else {
+        let position = BatchPosition { seed: segment.seed, offset: segment::HEADER_BYTES, header };
+        let Some(checksum) = copy_operations(old, last.segment.seed, &position, &mut page) else {
             return Ok(None);
         };
         allocation.write(folder, &page)?;
@@ -269,7 +269,7 @@ impl Writer {
 
 /// Appends a batch for this position to `out`, with all operations of the segment `old`, which has this seed. Returns its checksum;
 /// `None` if the operations have changed since recovery.
-fn copy_operations(old: &[u8], seed: Seed, place: &BatchPosition, out: &mut Vec<u8>) -> Option<u32> {
+fn copy_operations(old: &[u8], seed: Seed, position: &BatchPosition, out: &mut Vec<u8>) -> Option<u32> {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
     let (mut body, mut at) = (Body::default(), segment::HEADER_BYTES as usize);
@@ -277,8 +277,8 @@ fn copy_operations(old: &[u8], seed: Seed, place: &BatchPosition, out: &mut Vec<
         let (header, _) = BatchHeader::decode(&old[at..], seed, at as u64)?;
         at += HEADER_BYTES;
         let operations = old.get(at..at + header.body_bytes as usize)?;
-        body.copy(&header, operations, (seed, place.seed), out)?;
+        body.copy(&header, operations, (seed, position.seed), out)?;
         at += operations.len();
     }
-    Some(body.seal(&mut out[start..], place))
+    Some(body.seal(&mut out[start..], position))
 }

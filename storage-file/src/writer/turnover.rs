@@ -142,7 +142,7 @@ impl Writer {
                     sealed => sealed.unwrap_or_else(|error| shared.fail(error)),
                 }
             });
-            self.renew_place();
+            self.renew_copy_guard();
         }
         if let Some(oldest_needed) = self.removable.take() {
             self.remove_before(oldest_needed);
@@ -150,8 +150,8 @@ impl Writer {
     }
 
     /// Outdates all copies of the folder, in the background. See `copy_guard`.
-    pub(super) fn renew_place(&mut self) {
-        self.place_renewed_at = Instant::now();
+    pub(super) fn renew_copy_guard(&mut self) {
+        self.copy_guard_renewed_at = Instant::now();
         let (folder, store) = (self.folder.clone(), self.store);
         self.background.post(move || {
             if let Err(error) = copy_guard::renew(&*folder, store) {
