@@ -147,6 +147,21 @@ impl TrackedLog {
         }
     }
 
+    /// This member has taken a snapshot: [compacts](Self::compact) the entries that it covers, but none from `keep_from` on.
+    ///
+    /// # Panics
+    /// If the snapshot reaches beyond `commit`.
+    pub fn snapshot_taken<M>(
+        &mut self,
+        (now, commit): (Time, Index),
+        (mark, keep_from): (SnapshotMark, Index),
+        effects: &mut Effects<M>,
+    ) {
+        assert!(mark.index <= commit, "only what is applied is in a snapshot");
+        let upto = keep_from.prev().min(mark.index);
+        self.compact(now, mark, upto, effects);
+    }
+
     /// Everything written up to `seq` is durable.
     pub fn made_durable(&mut self, seq: WriteSeq) {
         while let Some(pending) = self.pending.front()

@@ -122,7 +122,10 @@ impl Engine for Raft {
             Event::Loaded { to } => self.on_loaded(to),
             Event::Unreachable(peer) => self.on_unreachable(peer),
             Event::Connected(peer) => self.on_connected(peer, effects),
-            Event::SnapshotTaken { mark, keep_from } => self.on_snapshot_taken(mark, keep_from, effects),
+            Event::SnapshotTaken { mark, keep_from } => {
+                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+                self.refresh_membership(effects);
+            }
             Event::SnapshotReceived { from, mark } => self.on_snapshot_received(from, mark, effects),
             Event::SnapshotSent { to, upto } => self.on_snapshot_sent(to, upto),
             Event::Tick => self.on_tick(effects),

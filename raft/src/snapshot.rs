@@ -1,4 +1,4 @@
-//! Snapshots: how the log changes with this member's own, and with one from the leader (thesis, chapter 5). The node transfers them; the
+//! Snapshots: how the log changes with one from the leader (thesis, chapter 5). The node transfers them; the
 //! engine decides which member needs one.
 
 use consensus_api::mutation::mutated;
@@ -10,19 +10,6 @@ use crate::raft::{Raft, State};
 use crate::{Body, Message, Term};
 
 impl Raft {
-    /// This member has taken a snapshot: the entries that it covers may be compacted, now or with a later call.
-    pub(crate) fn on_snapshot_taken(
-        &mut self,
-        mark: SnapshotMark,
-        keep_from: Index,
-        effects: &mut Effects<Message>,
-    ) {
-        assert!(mark.index <= self.commit, "only what is applied is in a snapshot");
-        let upto = keep_from.prev().min(mark.index);
-        self.log.compact(self.timers.now, mark, upto, effects);
-        self.refresh_membership(effects);
-    }
-
     /// A leader's snapshot is here, durable. One that reaches no further than the commit index is ignored: it must not remove the entries
     /// behind it (camunda#6092).
     pub(crate) fn on_snapshot_received(

@@ -145,7 +145,11 @@ impl Engine for MultiPaxos {
             Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests it again, if it is still needed
             Event::Unreachable(peer) => self.on_unreachable(peer),
             Event::Connected(peer) => self.on_connected(peer, effects),
-            Event::SnapshotTaken { mark, keep_from } => self.on_snapshot_taken(mark, keep_from, effects),
+            Event::SnapshotTaken { mark, keep_from } => {
+                let index = mark.index;
+                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+                self.watermark.write(effects.newest_write(), index);
+            }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             Event::SnapshotSent { .. } => {} // a member that still lacks something asks again
             Event::StoreMet { member, store } => self.on_store_met(member, store),

@@ -103,7 +103,9 @@ impl Engine for Paxos {
             Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.supplies.sent(sent.to)),
             Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests it again, if it is still needed
             Event::Connected(peer) => self.on_connected(peer, effects),
-            Event::SnapshotTaken { mark, keep_from } => self.on_snapshot_taken(mark, keep_from, effects),
+            Event::SnapshotTaken { mark, keep_from } => {
+                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+            }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             // Lost messages are repeated, a member that lacks entries asks again, and the disks of the initial members are recorded.
             Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::StoreMet { .. } | Event::Lull => {}

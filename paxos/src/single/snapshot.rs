@@ -1,22 +1,10 @@
-//! Snapshots: how the log changes with this member's own, and with one from another member. The node transfers them.
+//! Snapshots: how the log changes with one from another member. The node transfers them.
 
-use consensus_api::{Effects, Index, SnapshotMark};
+use consensus_api::{Effects, SnapshotMark};
 
 use super::{Message, Paxos};
 
 impl Paxos {
-    /// This member has taken a snapshot: the entries that it covers may be compacted, now or with a later call.
-    pub(super) fn on_snapshot_taken(
-        &mut self,
-        mark: SnapshotMark,
-        keep_from: Index,
-        effects: &mut Effects<Message>,
-    ) {
-        assert!(mark.index <= self.commit, "only what is applied is in a snapshot");
-        let upto = keep_from.prev().min(mark.index);
-        self.log.compact(self.timers.now, mark, upto, effects);
-    }
-
     /// Another member's snapshot is here, durable. It replaces the log up to its index, and nothing else: the promise
     /// stays valid, and values that were accepted above stay.
     ///
