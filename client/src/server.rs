@@ -17,7 +17,7 @@ use consensus_api::{Error, Membership, Queryable};
 use credentials::{Reader, Writer};
 use futures::FutureExt;
 use node::{Node, SessionAnswer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
@@ -29,6 +29,7 @@ use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
+use crate::connection::write_flushed;
 use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
 use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
@@ -117,17 +118,17 @@ struct Shared<S: Queryable, D> {
     answers: AnswerBudget,
 }
 
-/// A client's place among those admitted, until this is dropped.
-struct Place(Arc<AtomicUsize>);
+/// Counts a client as admitted, until this is dropped.
+struct ClientPermit(Arc<AtomicUsize>);
 
-impl Place {
+impl ClientPermit {
     fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
         let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
         clients.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(clients.clone()))
     }
 }
 
-impl Drop for Place {
+impl Drop for ClientPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -141,17 +142,17 @@ async fn serve<S: Queryable, D: 'static>(
     let _ = stream.set_nodelay(true);
     enable_keepalive(&stream);
     let frame_max = shared.options.frame_max;
-    let take_place = || {
-        let place = Place::take(&shared.clients, shared.options.connections_max);
-        is_admitted.store(place.is_some(), Relaxed);
-        place
+    let take_permit = || {
+        let permit = ClientPermit::take(&shared.clients, shared.options.connections_max);
+        is_admitted.store(permit.is_some(), Relaxed);
+        permit
     };
     let greeting = async {
         let mut socket = shared.access.secure(stream).await?;
-        let admitted = admit(&mut socket, &shared.cluster, &shared.access, take_place).await?;
+        let admitted = admit(&mut socket, &shared.cluster, &shared.access, take_permit).await?;
         io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
     };
-    let Ok(Ok(Some(((permission, _place), socket)))) = timeout(frame_max, greeting).await else { return };
+    let Ok(Ok(Some(((permission, _permit), socket)))) = timeout(frame_max, greeting).await else { return };
     let (reader, writer) = socket.into_split();
     let options = shared.options.clone();
     let (replies, queue) = mpsc::channel(shared.options.requests_max.clamp(1, Semaphore::MAX_PERMITS));
@@ -169,7 +170,7 @@ pub(crate) enum Held {
     Nothing,
     /// Its share of the answer budget.
     Answer(AnswerShare),
-    /// The place of a piece among those of its backup that are not sent yet.
+    /// Counts a piece among those of its backup that are not sent yet.
     Piece(OwnedSemaphorePermit),
 }
 
@@ -379,11 +380,7 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, options:
         // A backup goes to a disk or a network that may be slow, and its client takes little memory meanwhile.
         is_for_backup |= matches!(held, Held::Piece(_));
         let max = if is_for_backup { options.idle_max } else { options.frame_max };
-        let written = async {
-            writer.write_all(&frame).await?;
-            writer.flush().await
-        };
-        if within(max, written).await.is_none() {
+        if within(max, write_flushed(&mut writer, &frame)).await.is_none() {
             break;
         }
     }

@@ -40,6 +40,7 @@ pub(crate) struct Inputs<S: StateMachine> {
 }
 
 /// One for each source.
+#[derive(Default)]
 struct Sources {
     handles: Readiness,
     transport: Readiness,
@@ -50,7 +51,7 @@ struct Sources {
 }
 
 /// The most events of one kind that are taken in per round.
-const INTAKE_MAX: usize = 1024;
+const INPUTS_MAX: usize = 1024;
 
 impl<S: StateMachine> Inputs<S> {
     pub(crate) fn new(
@@ -65,14 +66,7 @@ impl<S: StateMachine> Inputs<S> {
             from_worker,
             from_chunks,
             loading: FuturesUnordered::new(),
-            readiness: Sources {
-                handles: Readiness::new(),
-                transport: Readiness::new(),
-                worker: Readiness::new(),
-                loading: Readiness::new(),
-                chunks: Readiness::new(),
-                log: Readiness::new(),
-            },
+            readiness: Sources::default(),
             requests: Vec::new(),
             abandoned: false,
             arrivals: Vec::new(),
@@ -120,7 +114,7 @@ impl<S: StateMachine> Inputs<S> {
     ) -> bool {
         let was_abandoned = self.abandoned;
         self.poll_handles();
-        while self.arrivals.len() < INTAKE_MAX
+        while self.arrivals.len() < INPUTS_MAX
             && let Some(transport) = &mut transport
             && let Poll::Ready(arrival) = self.readiness.transport.ask(|cx| transport.poll_arrival(cx))
         {
@@ -160,7 +154,7 @@ impl<S: StateMachine> Inputs<S> {
         }
         let requests = &mut self.requests;
         let came =
-            self.readiness.handles.ask(|cx| self.from_handles.poll_recv_many(cx, requests, INTAKE_MAX));
+            self.readiness.handles.ask(|cx| self.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
         self.abandoned = came == Poll::Ready(0);
     }
 
@@ -192,7 +186,7 @@ impl<S: StateMachine> Drop for Inputs<S> {
 
 fn poll_many<M>(from: &mut UnboundedReceiver<M>, source: &mut Readiness, came: &mut Vec<M>) {
     // A sender that is gone is noticed by other means, sooner or later.
-    let _ = source.ask(|cx| match from.poll_recv_many(cx, came, INTAKE_MAX) {
+    let _ = source.ask(|cx| match from.poll_recv_many(cx, came, INPUTS_MAX) {
         Poll::Ready(1..) => Poll::Ready(()),
         _ => Poll::Pending,
     });
@@ -200,26 +194,15 @@ fn poll_many<M>(from: &mut UnboundedReceiver<M>, source: &mut Readiness, came: &
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{ApplyContext, Index, snapshot_with_serde};
+    use consensus_api::Index;
     use futures::FutureExt;
     use futures::future::ready;
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
+    use crate::fixtures::Idle;
     use crate::replica::LoadPurpose;
     use crate::{LocalNetwork, MemoryLog};
-
-    #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-    struct Idle;
-
-    impl StateMachine for Idle {
-        type Command = ();
-        type Response = ();
-
-        fn apply(&mut self, _: ApplyContext, (): ()) {}
-
-        snapshot_with_serde!();
-    }
 
     #[test]
     fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {

@@ -1,18 +1,24 @@
 //! [`Budget`]: the bytes that the requests under way on a node may take, and the requests that wait for room.
 //!
 //! While there is room a request takes no lock: on that, clients on other threads would wait for each other and for the node.
+//!
+//! A ticket carries the number of bytes that its request took. They are released where tickets end: the worker does it for an entry and
+//! for a read, the driver for requests that fail. A ticket that released them in `Drop` would need a reference to the budget, and would
+//! cost every request three atomic operations on memory that all clients share, instead of one for a whole entry.
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+
+use crate::panics::lock;
 
 pub(crate) struct Budget<T> {
     bytes_max: usize,
     taken: AtomicUsize,
-    queue: Mutex<Queue<T>>,
+    queue: Mutex<WaitQueue<T>>,
     /// Length of `waiting`, readable without the lock. A waiter stores it, then looks for room; a releaser frees room, then loads it. With
     /// `SeqCst` at least one sees the other, so no wake-up is lost.
     queued: AtomicUsize,
@@ -21,7 +27,7 @@ pub(crate) struct Budget<T> {
 }
 
 /// First come, first served.
-struct Queue<T> {
+struct WaitQueue<T> {
     /// With the bytes that each will take.
     waiting: BTreeMap<u64, (usize, T)>,
     last_number: u64,
@@ -35,7 +41,7 @@ impl<T> Budget<T> {
         let budget = Self {
             bytes_max,
             taken: AtomicUsize::new(0),
-            queue: Mutex::new(Queue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
+            queue: Mutex::new(WaitQueue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
             queued: AtomicUsize::new(0),
             requests: requests.downgrade(),
         };
@@ -43,9 +49,8 @@ impl<T> Budget<T> {
     }
 
     /// No request is dropped while this is held: that runs code of its author, which may come here itself.
-    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
-        // Every change is complete before anything can panic.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, WaitQueue<T>> {
+        lock(&self.queue)
     }
 
     /// Takes so many bytes until they are [released](Self::release), if there is room and no request waits for it.
@@ -83,7 +88,7 @@ impl<T> Budget<T> {
     }
 
     /// Hands waiting requests to the node, as far as there is room.
-    fn serve(&self, mut queue: MutexGuard<'_, Queue<T>>) {
+    fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>) {
         let (requests, mut unsent) = (self.requests.upgrade(), Vec::new());
         while let Some(next) = queue.waiting.first_entry()
             && self.take(next.get().0)
@@ -108,7 +113,7 @@ impl<T> Budget<T> {
     }
 }
 
-/// The place of a request that waits for room. Dropping it before there is any takes the request back.
+/// Represents a request that waits for room. Dropping it before there is any takes the request back.
 pub(crate) struct WaitToken<T> {
     budget: Arc<Budget<T>>,
     number: u64,
@@ -151,7 +156,7 @@ mod tests {
     fn no_request_overtakes_one_that_waits() {
         let (budget, _handle, mut node) = Budget::channel(10);
         assert!(budget.try_take(10));
-        let places =
+        let tokens =
             [(6, "large"), (4, "small")].map(|(bytes, request)| budget.wait(bytes, request).unwrap());
         budget.release(5);
         assert!(!budget.try_take(1));
@@ -160,7 +165,7 @@ mod tests {
         assert_eq!(handed_in(&mut node), ["large", "small"]);
         assert!(!budget.try_take(1));
         // They are under way, even if no client waits for their answers.
-        drop(places);
+        drop(tokens);
         assert!(!budget.try_take(1));
         budget.release(10);
         assert!(budget.try_take(10));
@@ -182,7 +187,7 @@ mod tests {
     #[test]
     fn who_finds_room_after_all_does_not_wait() {
         let (budget, _handle, mut node) = Budget::channel(10);
-        let _place = budget.wait(10, "lucky").unwrap();
+        let _token = budget.wait(10, "lucky").unwrap();
         assert_eq!(handed_in(&mut node), ["lucky"]);
     }
 
@@ -193,7 +198,7 @@ mod tests {
             for _ in 0..20_000 {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
                 let (answer, answered) = mpsc::channel();
-                let _place = budget.wait(10, Some(answer)).unwrap();
+                let _token = budget.wait(10, Some(answer)).unwrap();
                 answered.recv_timeout(Duration::from_secs(20)).expect("it has had its turn");
             }
         };
@@ -212,9 +217,9 @@ mod tests {
     fn no_request_waits_for_a_node_that_has_ended() {
         let (budget, _handle, _node) = Budget::channel(10);
         assert!(budget.try_take(10));
-        let place = budget.wait(1, "waiting").unwrap();
+        let token = budget.wait(1, "waiting").unwrap();
         assert!(budget.close().eq(["waiting"]));
-        drop(place);
+        drop(token);
         assert_eq!(budget.wait(1, "later").err(), Some("later"));
     }
 
