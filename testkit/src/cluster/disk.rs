@@ -4,7 +4,6 @@
 //! storage, which is compared with the model: after every start the log must hold what was acknowledged, and of the
 //! writes that were under way a beginning, each whole.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 
@@ -15,18 +14,18 @@ use consensus_api::{
 
 use super::image::Image;
 use super::medium::{Backing, DiskFault, Medium, OnMedium};
+use super::writes::Writes;
 use crate::Random;
 
-/// The disk of one simulated node.
+/// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk) it holds a snapshot, too, may keep some of
+/// the pending writes in a crash, and can be damaged.
 #[derive(Default)]
 pub struct Disk {
-    /// What was reported durable.
-    durable: Image,
+    /// What was reported durable, and the batches being written.
+    writes: Writes,
     snapshot: Option<(SnapshotMark, Bytes)>,
     /// Hints, which are written with what comes next.
     put_off: Batch,
-    /// The batches being written, oldest first.
-    writing: VecDeque<(WriteSeq, Batch)>,
     /// What a crash interrupted: it is there up to one of these batches, each as a whole, or not at all.
     interrupted: Vec<Batch>,
     backing: Option<Box<dyn Backing>>,
@@ -59,18 +58,17 @@ impl Disk {
     pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, NoStart> {
         let Some(backing) = &mut self.backing else {
             let store = StoreId(u128::from(identity.node.0) | u128::from(self.before.is_some()) << 64);
-            let outline = self.durable.outline().clone();
+            let outline = self.outline().clone();
             let is_substitute = self.is_substitute;
             return Ok(Recovered { store, outline, is_substitute, notes: Vec::new() });
         };
         let opened = backing.open(identity).map_err(NoStart::Refused)?;
         let found = Image::of(opened.recovered.outline.clone(), opened.entries);
-        let mut expected = self.durable.clone();
+        let mut expected = self.writes.durable.clone();
         let mut interrupted = std::mem::take(&mut self.interrupted).into_iter();
         while !found.agrees_with(&expected) {
             let Some(batch) = interrupted.next() else {
-                let what =
-                    format!("acknowledged: {:?}; found: {:?}", self.durable.outline(), found.outline());
+                let what = format!("acknowledged: {:?}; found: {:?}", self.outline(), found.outline());
                 return Err(NoStart::Wrong(what));
             };
             expected.write(batch);
@@ -80,7 +78,7 @@ impl Disk {
             let (found, kept) = (newest(&opened.snapshot), newest(&self.snapshot));
             return Err(NoStart::Wrong(format!("the snapshot at {kept:?} was finished; found: {found:?}")));
         }
-        (self.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
+        (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
         Ok(Recovered { is_substitute: self.is_substitute, ..opened.recovered })
     }
 
@@ -95,19 +93,19 @@ impl Disk {
             // Written, if not synced: a medium has hints to do as well.
             self.backing.as_mut().map_or(Ok(None), |backing| backing.work())?;
         } else {
-            self.writing.push_back((seq, std::mem::take(&mut self.put_off)));
+            self.writes.pending.push_back((seq, std::mem::take(&mut self.put_off)));
         }
         Ok(!lazy)
     }
 
     /// How many writes are under way.
     pub(crate) fn under_way(&self) -> usize {
-        self.writing.len()
+        self.writes.pending.len()
     }
 
     /// The oldest write under way is durable; on a medium, all that it has.
     pub(crate) fn finish(&mut self) -> Result<Option<WriteSeq>, StorageError> {
-        let Some((oldest, _)) = self.writing.front() else { return Ok(None) };
+        let Some((oldest, _)) = self.writes.pending.front() else { return Ok(None) };
         let mut upto = *oldest;
         if let Some(backing) = &mut self.backing {
             match backing.work() {
@@ -119,27 +117,28 @@ impl Disk {
                 }
             }
         }
-        let ended = self.writing.partition_point(|(seq, _)| *seq <= upto);
-        self.writing.drain(..ended).for_each(|(_, batch)| self.durable.write(batch));
+        while self.writes.pending.front().is_some_and(|(seq, _)| *seq <= upto) {
+            self.writes.complete();
+        }
         Ok(Some(upto))
     }
 
     /// The writes under way come to no end.
     fn interrupt(&mut self) {
-        if !self.writing.is_empty() {
-            self.interrupted = self.writing.drain(..).map(|(_, batch)| batch).collect();
+        if !self.writes.pending.is_empty() {
+            self.interrupted = self.writes.pending.drain(..).map(|(_, batch)| batch).collect();
         }
     }
 
     /// Power is lost: of the writes under way the first few are there, each as a whole, or none.
     pub(crate) fn crash(&mut self, random: &mut Random) {
-        let survive = random.below(self.writing.len() as u64 + 1) as usize;
+        let survive = random.below(self.writes.pending.len() as u64 + 1) as usize;
         self.put_off = Batch::new();
         if let Some(backing) = &mut self.backing {
             backing.crash(random);
             self.interrupt();
         } else {
-            self.writing.drain(..).take(survive).for_each(|(_, batch)| self.durable.write(batch));
+            self.writes.crash(survive);
         }
     }
 
@@ -150,13 +149,13 @@ impl Disk {
             backing.close();
             self.interrupt();
         }
-        self.writing.clear();
+        self.writes.pending.clear();
     }
 
     pub(crate) fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         match &self.backing {
             Some(backing) => backing.read(range, bytes_max),
-            None => Ok(self.durable.read(range, bytes_max)),
+            None => Ok(self.writes.durable.read(range, bytes_max)),
         }
     }
 
@@ -175,7 +174,7 @@ impl Disk {
     pub(crate) fn wipe(&mut self, chance: &mut Random) {
         self.close();
         self.strike(DiskFault::Wiped, chance);
-        let before = Some(std::mem::take(&mut self.durable));
+        let before = Some(std::mem::take(&mut self.writes.durable));
         *self = Self { backing: self.backing.take(), before, ..Self::default() };
     }
 
@@ -197,22 +196,22 @@ impl Disk {
 
     /// What is durable.
     pub const fn image(&self) -> &Image {
-        &self.durable
+        &self.writes.durable
     }
 
     /// What is durable, and what was on the disk before this one.
     pub(crate) fn images(&self) -> impl Iterator<Item = &Image> {
-        std::iter::once(&self.durable).chain(&self.before)
+        std::iter::once(&self.writes.durable).chain(&self.before)
     }
 
     /// The shape of what is durable.
     pub fn outline(&self) -> &LogSummary {
-        self.durable.outline()
+        self.writes.durable.outline()
     }
 }
 
 impl fmt::Debug for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Disk").field("durable", &self.durable.outline()).finish_non_exhaustive()
+        f.debug_struct("Disk").field("durable", &self.outline()).finish_non_exhaustive()
     }
 }

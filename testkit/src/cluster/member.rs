@@ -20,7 +20,8 @@ pub(crate) type OpId = u64;
 /// So often there is a new version of the state machine.
 const VERSION_EVERY_NANOS: u64 = 5_000_000_000;
 
-/// One simulated node.
+/// One simulated node: a whole replica with its state machine, whose outputs the simulator carries out after random delays. An
+/// [`EngineMember`](crate::protocol::EngineMember) is an engine alone.
 #[derive(Debug)]
 pub struct Member<E: Engine> {
     /// Its id.

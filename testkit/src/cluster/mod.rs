@@ -10,6 +10,7 @@ mod machine;
 mod medium;
 mod member;
 mod sessions;
+mod writes;
 
 use consensus_api::Entry;
 
@@ -24,6 +25,7 @@ pub use member::Member;
 pub(crate) use member::{OpId, Running};
 pub(crate) use sessions::IN_SESSION;
 pub use sessions::{Numbered, Request as NumberedRequest};
+pub(crate) use writes::Writes;
 
 /// A property that did not hold.
 #[derive(Clone, PartialEq, Eq, Debug)]

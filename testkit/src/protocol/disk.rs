@@ -1,54 +1,54 @@
-//! [`Disk`]: what was submitted, and what of it is durable.
-
-use std::collections::VecDeque;
+//! [`EngineDisk`]: what was submitted, and what of it is durable.
 
 use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 
-use crate::cluster::Image;
+use crate::cluster::{Image, Writes};
 
-/// A disk that loses writes in a crash unless they were completed.
+/// A disk that loses writes in a crash unless they were completed. Unlike the simulator's [`Disk`](crate::simulator::Disk) it holds
+/// a log only, and shows the pending writes, too: an engine alone has no cache to send entries from.
 #[derive(Clone, Default, Debug)]
-pub struct Disk {
-    durable: Image,
+pub struct EngineDisk {
+    writes: Writes,
     /// Everything submitted.
     view: Image,
-    pending: VecDeque<(WriteSeq, Batch)>,
     pub(crate) durable_seq: WriteSeq,
 }
 
-impl Disk {
+impl EngineDisk {
     /// One on which this is durable.
     pub fn of(image: Image) -> Self {
-        Self { view: image.clone(), durable: image, ..Self::default() }
+        Self {
+            view: image.clone(),
+            writes: Writes { durable: image, ..Writes::default() },
+            ..Self::default()
+        }
     }
 
     /// Begins a write.
     pub fn submit(&mut self, seq: WriteSeq, batch: Batch) {
         self.view.write(batch.clone());
-        self.pending.push_back((seq, batch));
+        self.writes.pending.push_back((seq, batch));
     }
 
     /// How many writes are under way.
     pub fn writes_pending(&self) -> usize {
-        self.pending.len()
+        self.writes.pending.len()
     }
 
     /// Makes the oldest write durable.
     pub fn complete(&mut self) -> Option<WriteSeq> {
-        let (seq, batch) = self.pending.pop_front()?;
-        self.durable.write(batch);
-        self.durable_seq = seq;
-        Some(seq)
+        self.writes.complete().inspect(|seq| self.durable_seq = *seq)
     }
 
     /// Forgets everything that is not durable.
     pub fn crash(&mut self) {
-        *self = Self::of(std::mem::take(&mut self.durable));
+        self.writes.crash(0);
+        *self = Self::of(std::mem::take(&mut self.writes.durable));
     }
 
     /// What survives a crash.
     pub fn durable(&self) -> &Image {
-        &self.durable
+        &self.writes.durable
     }
 
     /// Everything written, durable or not.

@@ -22,7 +22,7 @@ use consensus_api::{
 };
 
 pub use crate::cluster::Image;
-pub use disk::Disk;
+pub use disk::EngineDisk;
 pub use links::{Links, one_timeout, two_timeouts};
 
 /// A message on its way.
@@ -38,13 +38,22 @@ pub struct Packet<M> {
     pub entries: Vec<Entry>,
 }
 
-/// One member: its engine, its disk, and the engine's answers.
+/// The former name of [`EngineDisk`].
+#[deprecated(note = "it is called `EngineDisk`")]
+pub type Disk = EngineDisk;
+
+/// The former name of [`EngineMember`].
+#[deprecated(note = "it is called `EngineMember`")]
+pub type Member<E> = EngineMember<E>;
+
+/// One member: its engine, its disk, and the engine's answers. Unlike the simulator's [`Member`](crate::simulator::Member) it has no
+/// replica and no state machine: the [`Cluster`] carries out the engine's effects itself.
 #[derive(Clone, Debug)]
-pub struct Member<E: Engine> {
+pub struct EngineMember<E: Engine> {
     /// `None` while it is down.
     pub engine: Option<E>,
     /// Its disk.
-    pub disk: Disk,
+    pub disk: EngineDisk,
     /// Its clock.
     pub now: Time,
     /// When it last started, by its clock.
@@ -87,7 +96,7 @@ pub fn value(entry: &Entry) -> Value {
 #[derive(Clone, Debug)]
 pub struct Cluster<E: Engine> {
     /// All members.
-    pub members: BTreeMap<u64, Member<E>>,
+    pub members: BTreeMap<u64, EngineMember<E>>,
     /// What is on its way, oldest first.
     pub packets: Vec<Packet<E::Message>>,
     /// The initial members.
@@ -166,9 +175,9 @@ impl<E: Engine> Cluster<E> {
         for entry in image.entries().values() {
             self.proposed.insert((entry.index, entry.generation), value(entry));
         }
-        let member = Member {
+        let member = EngineMember {
             engine: None,
-            disk: Disk::of(image),
+            disk: EngineDisk::of(image),
             now: Time(1_000_000_000),
             started: Time::ZERO,
             effects: Effects::new(),
@@ -224,7 +233,7 @@ impl<E: Engine> Cluster<E> {
 
     /// What a member is given when it starts.
     pub fn setup(&self, id: u64) -> Setup<E::Options> {
-        let Member { now, incarnation, .. } = self.member(id);
+        let EngineMember { now, incarnation, .. } = self.member(id);
         Setup {
             node: NodeId(id),
             founders: self.initial_members_of(id),
@@ -250,12 +259,12 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// A member.
-    pub fn member(&self, id: u64) -> &Member<E> {
+    pub fn member(&self, id: u64) -> &EngineMember<E> {
         &self.members[&id]
     }
 
     /// A member.
-    pub fn member_mut(&mut self, id: u64) -> &mut Member<E> {
+    pub fn member_mut(&mut self, id: u64) -> &mut EngineMember<E> {
         self.members.get_mut(&id).expect("there is such a member")
     }
 

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
 
 use super::Workbench;
-use crate::protocol::{Disk, Image};
+use crate::protocol::{EngineDisk, Image};
 
 impl<E: Engine> Workbench<E> {
     /// Starts a member again on a given disk: this hard state, a snapshot that covers everything up to an index (none
@@ -38,7 +38,7 @@ impl<E: Engine> Workbench<E> {
     }
 
     fn restart_on(&mut self, node: NodeId, disk: Image) {
-        self.cluster.member_mut(node.0).disk = Disk::of(disk);
+        self.cluster.member_mut(node.0).disk = EngineDisk::of(disk);
         self.cluster.restart(node.0);
     }
 

@@ -15,7 +15,7 @@ use consensus_api::{
     Commands, Engine, Entry, EntryKind, FlowLimits, Index, LogTime, Membership, NodeId, ProposalId,
 };
 
-use crate::protocol::{Cluster, Image, Member, Packet};
+use crate::protocol::{Cluster, EngineMember, Image, Packet};
 
 pub use choice::{Bounds, Choice};
 pub use search::{Found, Search, search};
@@ -55,7 +55,7 @@ impl<E: Engine> Workbench<E> {
     ///
     /// # Panics
     /// If there is none of that number.
-    pub fn member(&self, node: NodeId) -> &Member<E> {
+    pub fn member(&self, node: NodeId) -> &EngineMember<E> {
         self.cluster.member(node.0)
     }
 
@@ -142,7 +142,7 @@ fn hash_entry(entry: &Entry, hasher: &mut DefaultHasher) {
 }
 
 /// Without time, and without what was answered already.
-fn hash_member<E: Engine>(member: &Member<E>, hasher: &mut DefaultHasher) {
+fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) {
     let (disk, durable) = (&member.disk, member.disk.durable_seq.0);
     (&member.engine, disk.durable().outline(), disk.view().outline(), member.applied).hash(hasher);
     disk.view().entries().values().for_each(|entry| hash_entry(entry, hasher));
