@@ -7,11 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use node::{Applier, ApplyWork, Replica, Start};
 use quorate::{
-    ApplyContext, Clock, ClusterName, DefaultEngine, Engine, Identity, Incarnation, Index, LocalNetwork,
-    LogTime, Membership, MemoryLog, Node, NodeId, Options, Recovered, SessionOp, StateMachine, StoreId,
+    ApplyContext, Clock, DefaultEngine, LocalNetwork, LogTime, MemoryLog, Node, Options, StateMachine,
     SystemClock, Time, Timer, Timing,
 };
 use tests::engines::{Needs, can_take};
@@ -185,75 +182,4 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     };
     tokio::time::timeout(Duration::from_secs(30), goes_on).await.expect("it stalls");
     node.shutdown().await;
-}
-
-/// A member alone, driven by hand.
-struct Alone {
-    replica: Replica<DefaultEngine, u8, u8>,
-    applier: Applier<Times>,
-    now: Time,
-}
-
-impl Alone {
-    fn start() -> Self {
-        let (node, store, now) = (NodeId(1), StoreId(1), Time::ZERO);
-        let members = Membership::of_voters([node]).unwrap().with_store(node, store).unwrap();
-        let (cluster, engine) = (ClusterName::new("alone").unwrap(), DefaultEngine::NAME);
-        let start = Start {
-            identity: Identity { cluster, node, engine, store, incarnation: Incarnation(1) },
-            founders: members.clone(),
-            snapshot: None,
-            now,
-            seed: 1,
-            options: Options::default(),
-            engine: <DefaultEngine as Engine>::Options::default(),
-        };
-        let replica = Replica::recover(start, Recovered { store, ..Recovered::default() }).unwrap();
-        Self { replica, applier: Applier::new(Times::default(), members), now }
-    }
-
-    fn pass(&mut self, time: Duration) {
-        let end = self.now + time;
-        while self.now < end {
-            self.now = self.now + Duration::from_millis(500);
-            for _ in 0..4 {
-                self.replica.advance(self.now, LogTime(1_793_491_200_000 + self.now.0 / 1_000_000));
-                let out = std::mem::take(self.replica.outputs());
-                if let Some((seq, _)) = out.write {
-                    self.replica.durable(self.now, seq);
-                }
-                for work in out.apply {
-                    let ApplyWork::Entry { entry, .. } = work else { continue };
-                    self.applier.apply(&entry, drop).unwrap();
-                    self.replica.applied(entry.index);
-                }
-            }
-        }
-    }
-
-    /// The last entry, and how many bytes a snapshot takes.
-    fn log_size(&self) -> (Index, usize) {
-        let mut bytes = Vec::new();
-        self.applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
-        (self.applier.applied(), bytes.len())
-    }
-}
-
-#[test]
-fn ended_sessions_are_dropped_without_writes() {
-    let mut alone = Alone::start();
-    alone.pass(Duration::from_secs(5));
-    let before = alone.log_size();
-    for idle_max_ms in [10_000, 20_000, 30_000] {
-        let open = SessionOp::Open { idle_max_ms };
-        alone.replica.propose_in_session(alone.now, open, Bytes::new(), 1);
-    }
-    alone.pass(Duration::from_secs(5));
-    let opened = alone.log_size();
-    assert!(opened.1 > before.1);
-    alone.pass(Duration::from_secs(3600));
-    let (last, bytes) = alone.log_size();
-    assert_eq!(bytes, before.1);
-    // After a minute, two, four, and so on.
-    assert!(last.since(opened.0) <= 6, "an idle log grows from {} to {last}", opened.0);
 }

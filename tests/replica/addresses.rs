@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, AdminRequest};
-use quorate::{
-    Arrival, Engine, EntryKind, Frame, Index, LogTime, Membership, NodeId, PeerConnection, Reach, Time,
-};
+use quorate::{Engine, EntryKind, Frame, Index, LogTime, Membership, NodeId, PeerConnection, Reach, Time};
 
 use crate::pair::kind;
 use crate::trio::Trio;
@@ -27,8 +25,7 @@ fn carry_on<E: Engine>(trio: &mut Trio<E>, at: u64) -> (Vec<u8>, Vec<Action>) {
 fn hear<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, said: &[u8]) {
     let head = [&[kind][..], &2_u128.to_le_bytes(), said].concat();
     let frame = Frame { head: head.into(), body: Bytes::new() };
-    let (now, arrival) = (Time::ZERO + Duration::from_secs(at), Arrival::Frame { from: NodeId(2), frame });
-    trio.replica_mut(4).arrival(now, LogTime::ZERO, arrival);
+    trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(at), NodeId(2), frame);
 }
 
 /// A member of the first release could not read the question. It drops the version message before it, as any message to

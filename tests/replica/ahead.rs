@@ -14,7 +14,7 @@ const MOMENT: Duration = Duration::from_millis(60);
 fn stalled<E: Engine>(options: Options) -> (Trio<E>, u64) {
     let mut trio = Trio::<E>::with_options(0, options);
     trio.decide(1, 1);
-    let at = trio.replica(1).standing().leader.map_or(1, |leader| leader.0);
+    let at = trio.leader_of(1).max(1);
     trio.stall(at);
     trio.propose(at, 2);
     trio.pass(MOMENT);

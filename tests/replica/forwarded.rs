@@ -54,10 +54,8 @@ fn effects<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Sessio
 
 /// A leader, a follower, and an open session.
 fn led<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
-    let mut trio = Trio::<E>::new(0);
-    trio.decide(1, 1);
-    let leads = |id: &u64| trio.replica(*id).standing().role == Role::Leader;
-    let leader = (1..=3).find(leads).expect("somebody leads");
+    let (mut trio, leader) = Trio::<E>::led();
+    assert_eq!(trio.replica(leader).standing().role, Role::Leader);
     trio.propose_in_session(leader, SessionOp::Open { idle_max_ms: 3_600_000 }, 0, 2);
     trio.pass(Duration::from_secs(1));
     let session = effects(&trio, 1).1.expect("a session is open");

@@ -23,9 +23,7 @@ pub(crate) fn a_leader_hands_over_before_it_stops<E: Engine>() {
 /// Whatever is on its way when leadership is handed over, and on whichever member: nothing waits for heartbeats.
 pub(crate) fn a_planned_hand_over_costs_writes_a_few_round_trips<E: Engine>() {
     for rounds in 0..12 {
-        let mut trio = Trio::<E>::new(0);
-        trio.decide(1, 1);
-        let leader = trio.leader_of(1);
+        let (mut trio, leader) = Trio::<E>::led();
         trio.replica_mut(leader).defer_commit_notice(true); // it has no time for them
         (1..=3).for_each(|id| trio.propose(id, 10 + id as u8));
         (0..rounds).for_each(|_| trio.round());
@@ -41,9 +39,7 @@ pub(crate) fn a_planned_hand_over_costs_writes_a_few_round_trips<E: Engine>() {
 
 /// Lets one of three lead until it no longer does, and asks it why.
 fn why_it_ends<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
-    let mut trio = Trio::<E>::new(0);
-    trio.decide(1, 1);
-    let leader = trio.leader_of(1);
+    let (mut trio, leader) = Trio::<E>::led();
     let led = trio.replica(leader).standing().generation;
     trouble(&mut trio, leader);
     trio.pass_until(|trio| trio.replica(leader).standing().role != Role::Leader);

@@ -14,7 +14,9 @@ mod moments;
 mod overwritten;
 mod pair;
 mod room;
+mod sessions;
 mod snapshots;
+mod stepped;
 mod trio;
 mod wiped;
 
@@ -87,6 +89,9 @@ macro_rules! all_chapters {
             }
             room {
                 a_follower_without_disk_space_refuses_commands_and_keeps_following needs Leader,
+            }
+            sessions {
+                ended_sessions_are_dropped_without_writes,
             }
             snapshots {
                 a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it,

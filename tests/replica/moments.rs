@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::ApplyWork;
-use quorate::{
-    Arrival, Engine, Error, Incarnation, Index, LogSummary, LogTime, NodeId, Op, Role, Room, Time,
-};
+use quorate::{Engine, Error, Index, LogTime, NodeId, Op, Role, Room, Time};
 
 use crate::pair::{Pair, mark, member};
 
 /// A snapshot came from the leader and was finished on disk; then the node stopped, before its log recorded that.
 pub(crate) fn a_snapshot_newer_than_the_log_is_taken_up_at_start<E: Engine>() {
-    let replica = member::<E>(2, Incarnation(1), Some(mark(100)), LogSummary::default());
+    let replica = member::<E>(2, 3, Some(mark(100)));
     assert_eq!((replica.applied_index(), replica.standing().commit), (Index(100), Index(100)));
 }
 
@@ -62,8 +60,8 @@ pub(crate) fn what_arrives_goes_to_the_log_without_a_copy<E: Engine>() {
         entries.into_iter().next()
     });
     let frame = entries.expect("entries are on their way");
-    let (from, held) = (NodeId(1), frame.body.clone());
-    pair.follower.arrival(pair.now, LogTime::ZERO, Arrival::Frame { from, frame });
+    let held = frame.body.clone();
+    pair.follower.receive(pair.now, NodeId(1), frame);
     pair.follower.advance(pair.now, LogTime::ZERO);
     let (_, batch) = pair.follower.outputs().write.take().expect("they are written");
     let bodies: Vec<_> = batch
@@ -95,8 +93,7 @@ pub(crate) fn a_refused_proposal_goes_again_after_a_pause<E: Engine>() {
 /// The index is known, but the state machine never gets there.
 pub(crate) fn a_read_ends_at_its_deadline_though_the_state_machine_hangs<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    pair.leader.propose(pair.now, Bytes::from_static(b"w"), 1);
-    pair.run(8);
+    pair.write(1);
     pair.leader.read(pair.now, 9);
     pair.run(8);
     assert!(pair.reads.is_empty(), "nothing was applied");
@@ -124,7 +121,7 @@ pub(crate) fn a_hanging_state_machine_costs_no_memory_beyond_the_budgets<E: Engi
         pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 20]), ticket);
         pair.run(8);
     }
-    let handed = |work: &&ApplyWork<u32>| matches!(work, ApplyWork::Entry { .. });
+    let handed = |work: &&ApplyWork<u8>| matches!(work, ApplyWork::Entry { .. });
     let handed = pair.applying.iter().filter(handed).count();
     assert!(
         (1..=18).contains(&handed),
@@ -143,8 +140,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
 >() {
     const OF_THE_ENGINE: u8 = 1;
     let mut pair = Pair::<E>::elected();
-    pair.leader.propose(pair.now, Bytes::from_static(b"before"), 1);
-    pair.run(8);
+    pair.write(1);
     let before = pair.leader.standing().last;
     pair.leader.set_room(Room::Scarce);
     pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
@@ -167,8 +163,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
 /// A member with room takes over, and what was proposed there goes into the log.
 pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    pair.leader.propose(pair.now, Bytes::from_static(b"before"), 1);
-    pair.run(8);
+    pair.write(1);
     let before = pair.follower.standing().last;
     pair.leader.set_room(Room::Scarce);
     pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
@@ -191,8 +186,7 @@ pub(crate) fn how_far_the_log_is_committed_goes_with_the_next_entry_or_alone<E: 
 
     pair.leader.defer_commit_notice(true);
     for count in 1..=3 {
-        pair.leader.propose(pair.now, Bytes::from_static(b"w"), count);
-        pair.run(8);
+        pair.write(count);
         let entry = Index(before.0 + u64::from(count));
         assert_eq!(commits(&pair), (entry, entry.prev()));
         assert!(pair.leader.has_news());

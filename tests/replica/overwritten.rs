@@ -8,9 +8,7 @@ use crate::trio::Trio;
 
 /// A leader, and two followers.
 fn led() -> (Trio<Raft>, u64, [u64; 2]) {
-    let mut trio = Trio::new(0);
-    trio.decide(1, 1);
-    let leader = trio.leader_of(1);
+    let (trio, leader) = Trio::led();
     (trio, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 

@@ -2,67 +2,61 @@
 
 use std::time::Duration;
 
-use node::{Action, ApplyWork, Options, OutgoingFrame, Replica, Start};
+use bytes::Bytes;
+use node::{Action, ApplyWork, Options, OutgoingFrame};
 use quorate::{
-    Arrival, ClusterName, Engine, Error, Frame, Generation, Identity, Incarnation, Index, LogSummary,
-    LogTime, Membership, NodeId, Recovered, Role, SnapshotMark, StoreId, Time,
+    Engine, Error, Frame, Generation, Incarnation, Index, LogTime, Membership, NodeId, Role, SnapshotMark,
+    StoreId, Time,
 };
+use testkit::protocol::voters;
+
+use crate::stepped::{SteppedReplica, Store};
 
 /// The disk of each.
 const STORE: StoreId = StoreId(1);
 
-type Member<E> = Replica<E, u32, u32>;
-
-fn initial_members() -> Membership {
-    let three = Membership::of_voters([1, 2, 3].map(NodeId)).expect("a few members");
-    [1, 2, 3].into_iter().fold(three, |three, id| three.with_store(NodeId(id), STORE).expect("a member"))
+/// These voters, whose disks are recorded.
+fn bootstrapped(count: u64) -> Membership {
+    (1..=count)
+        .fold(voters(1..=count), |members, id| members.with_store(NodeId(id), STORE).expect("a member"))
 }
 
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let generation = Generation::new(1, NodeId(1));
-    SnapshotMark { index: Index(index), generation, membership: initial_members() }
+    SnapshotMark { index: Index(index), generation, membership: bootstrapped(3) }
 }
 
-/// One of three members, as of what its disk holds.
-pub(crate) fn member<E: Engine>(
-    id: u64,
-    incarnation: Incarnation,
-    snapshot: Option<SnapshotMark>,
-    outline: LogSummary,
-) -> Member<E> {
-    let cluster = ClusterName::new("pair").expect("a good name");
-    let (node, engine, store) = (NodeId(id), E::NAME, STORE);
-    let identity = Identity { cluster, node, engine, store, incarnation };
-    let (now, options, engine) = (Time::ZERO, Options::default(), E::Options::default());
-    let start = Start { identity, founders: initial_members(), snapshot, now, seed: id, options, engine };
-    Replica::recover(start, Recovered { outline, ..Recovered::default() }).expect("a sound log")
+/// One of `count` members, with an empty log and perhaps a snapshot.
+pub(crate) fn member<E: Engine>(id: u64, count: u64, snapshot: Option<SnapshotMark>) -> SteppedReplica<E> {
+    let mut store = Store::empty(STORE, false);
+    store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
+    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), Options::default(), Time::ZERO)
 }
 
 pub(crate) struct Pair<E: Engine> {
-    pub(crate) leader: Member<E>,
-    pub(crate) follower: Member<E>,
+    pub(crate) leader: SteppedReplica<E>,
+    pub(crate) follower: SteppedReplica<E>,
     pub(crate) now: Time,
     /// No message reaches the leader.
     pub(crate) deaf: bool,
     /// No message reaches either of them.
     pub(crate) parted: bool,
     /// Reads whose turn came, on either.
-    pub(crate) reads: Vec<u32>,
-    pub(crate) failed_reads: Vec<(u32, Error)>,
+    pub(crate) reads: Vec<u8>,
+    pub(crate) failed_reads: Vec<(u8, Error)>,
     /// Proposals that ended without an answer, on either.
-    pub(crate) failed: Vec<(u32, Error)>,
+    pub(crate) failed: Vec<(u8, Error)>,
     /// AdminRequests that came to their end, on either.
     pub(crate) administered: Vec<(u64, Result<(), Error>)>,
     /// The outcomes of snapshots that were requested at the leader.
     pub(crate) snapshots: Vec<(u64, Result<Index, Error>)>,
     /// The work of the leader's state machine, which the test carries out.
-    pub(crate) applying: Vec<ApplyWork<u32>>,
+    pub(crate) applying: Vec<ApplyWork<u8>>,
     /// Proposals forwarded so far.
     pub(crate) forwards: usize,
     /// Frames to this node whose first byte is this are held back.
     holding: Option<(NodeId, u8)>,
     held: Vec<Frame>,
-    follower_disk: LogSummary,
 }
 
 const FORWARD: u8 = 2;
@@ -73,8 +67,8 @@ impl<E: Engine> Pair<E> {
     /// A pair of which node 1 leads, on an engine with a leader. The follower's clock did not advance meanwhile.
     pub(crate) fn elected() -> Self {
         let mut pair = Self {
-            leader: member(1, Incarnation(1), None, LogSummary::default()),
-            follower: member(2, Incarnation(1), None, LogSummary::default()),
+            leader: member(1, 3, None),
+            follower: member(2, 3, None),
             now: Time::ZERO + Duration::from_secs(3),
             deaf: false,
             parted: false,
@@ -87,7 +81,6 @@ impl<E: Engine> Pair<E> {
             forwards: 0,
             holding: None,
             held: Vec::new(),
-            follower_disk: LogSummary::default(),
         };
         for _ in 0..20 {
             pair.step(LEADER, pair.now);
@@ -109,6 +102,12 @@ impl<E: Engine> Pair<E> {
         }
     }
 
+    /// The leader proposes a command, and both carry on until it is committed, if it can be.
+    pub(crate) fn write(&mut self, ticket: u8) {
+        self.leader.propose(self.now, Bytes::from_static(b"w"), ticket);
+        self.run(8);
+    }
+
     /// Lets time pass, in steps short enough for heartbeats.
     pub(crate) fn pass(&mut self, time: Duration) {
         let end = self.now + time;
@@ -127,26 +126,26 @@ impl<E: Engine> Pair<E> {
     }
 
     pub(crate) fn restart_follower(&mut self) {
-        self.follower = member(2, Incarnation(2), None, self.follower_disk.clone());
+        let (store, options) = (self.follower.store.clone(), Options::default());
+        self.follower = SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), options, Time::ZERO);
         self.run(4);
     }
 
     pub(crate) fn deliver_to_follower(&mut self, frame: Frame) {
-        self.follower.arrival(self.now, LogTime::ZERO, Arrival::Frame { from: NodeId(1), frame });
+        self.follower.receive(self.now, LEADER, frame);
         self.step(FOLLOWER, self.now);
     }
 
     /// The follower's state machine catches up with everything committed.
     pub(crate) fn apply_all(&mut self) {
-        self.follower.applied(self.follower.standing().commit);
+        let commit = self.follower.standing().commit;
+        self.follower.applied(commit);
     }
 
     /// Lets one of them carry on until it writes nothing more.
     fn step(&mut self, id: NodeId, now: Time) {
         for _ in 0..4 {
-            let member = self.member(id);
-            member.advance(now, LogTime::ZERO);
-            let mut out = std::mem::take(member.outputs());
+            let mut out = self.member(id).turn(now, LogTime::ZERO, false);
             self.reads.append(&mut out.reads);
             self.failed_reads.append(&mut out.failed_reads);
             self.failed.append(&mut out.failed);
@@ -161,15 +160,13 @@ impl<E: Engine> Pair<E> {
             if id == LEADER {
                 self.applying.append(&mut out.apply);
             }
-            let Some((seq, batch)) = out.write else { return };
-            if id == FOLLOWER {
-                batch.ops().iter().for_each(|op| self.follower_disk.replay(op));
+            if out.write.is_none() {
+                return;
             }
-            self.member(id).durable(now, seq);
         }
     }
 
-    fn member(&mut self, id: NodeId) -> &mut Member<E> {
+    fn member(&mut self, id: NodeId) -> &mut SteppedReplica<E> {
         if id == LEADER { &mut self.leader } else { &mut self.follower }
     }
 
@@ -181,7 +178,7 @@ impl<E: Engine> Pair<E> {
                 self.held.push(frame);
             } else if to != NodeId(3) && !self.parted && !(self.deaf && to == NodeId(1)) {
                 let now = self.now;
-                self.member(to).arrival(now, LogTime::ZERO, Arrival::Frame { from, frame });
+                self.member(to).receive(now, from, frame);
             }
         }
     }

@@ -10,8 +10,7 @@ use crate::pair::Pair;
 /// Its votes would have to wait behind them.
 pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    pair.leader.propose(pair.now, Bytes::from_static(b"before"), 1);
-    pair.run(8);
+    pair.write(1);
     let before = pair.follower.standing().last;
     pair.follower.set_room(Room::Spent);
     pair.leader.propose(pair.now, Bytes::from_static(b"meanwhile"), 2);

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use node::{Action, ApplyWork};
-use quorate::{Engine, Error, Incarnation, Index, LogSummary};
+use quorate::{Engine, Error, Index};
 
 use crate::pair::{Pair, mark, member};
 
@@ -15,27 +14,22 @@ fn told<E: Engine>(pair: &Pair<E>) -> usize {
 
 /// The last entry that the leader's state machine was given.
 fn given<E: Engine>(pair: &Pair<E>) -> Index {
-    let index = |work: &ApplyWork<u32>| match work {
+    let index = |work: &ApplyWork<u8>| match work {
         ApplyWork::Entry { entry, .. } => Some(entry.index),
         _ => None,
     };
     pair.applying.iter().filter_map(index).max().unwrap_or_default()
 }
 
-fn write<E: Engine>(pair: &mut Pair<E>) {
-    pair.leader.propose(pair.now, Bytes::from_static(b"w"), 0);
-    pair.run(8);
-}
-
 pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    write(&mut pair);
+    pair.write(0);
     let first = given(&pair);
     pair.leader.take_snapshot(1);
     pair.run(8);
     assert_eq!((told(&pair), &pair.snapshots[..]), (1, &[][..]), "it is being taken");
     // Asked again, behind more: one at a time, and the first is not enough.
-    write(&mut pair);
+    pair.write(0);
     let second = given(&pair);
     assert!(second > first);
     pair.leader.take_snapshot(2);
@@ -56,7 +50,7 @@ pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<
 
 pub(crate) fn a_snapshot_that_cannot_be_taken_is_reported_with_the_cause<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    write(&mut pair);
+    pair.write(0);
     pair.leader.take_snapshot(1);
     pair.run(8);
     pair.leader.snapshot_taken(pair.now, Err("the disk is on fire".to_owned()));
@@ -73,7 +67,7 @@ pub(crate) fn a_snapshot_that_cannot_be_taken_is_reported_with_the_cause<E: Engi
 }
 
 pub(crate) fn without_anything_applied_there_is_nothing_to_take_and_too_many_are_refused<E: Engine>() {
-    let mut alone = member::<E>(1, Incarnation(1), None, LogSummary::default());
+    let mut alone = member::<E>(1, 3, None);
     alone.take_snapshot(1);
     let refused = |actions: &[Action], ticket: u64, why: &str| {
         matches!(actions, [Action::AnswerSnapshot(it, Err(Error::Refused { reason }))]
@@ -81,7 +75,7 @@ pub(crate) fn without_anything_applied_there_is_nothing_to_take_and_too_many_are
     };
     assert!(refused(&alone.outputs().actions, 1, "nothing yet"));
     let mut pair = Pair::<E>::elected();
-    write(&mut pair);
+    pair.write(0);
     (0..65).for_each(|ticket| pair.leader.take_snapshot(ticket));
     assert!(refused(&pair.leader.outputs().actions, 64, "ask again later"));
 }

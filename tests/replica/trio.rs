@@ -4,62 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, AdminRequest, ApplyWork, Load, Options, OutgoingFrame, Replica, Start};
+use node::{Action, AdminRequest, Options, OutgoingFrame};
 use quorate::{
-    Arrival, ClusterName, Engine, Entry, Error, Frame, Identity, Incarnation, Index, Lane, LogTime,
-    Membership, NodeId, Recovered, SessionOp, StoreId, Time,
+    Arrival, Engine, Error, Frame, Incarnation, Lane, LogTime, Membership, NodeId, SessionOp, StoreId, Time,
 };
-use testkit::protocol;
+use testkit::protocol::voters;
 
-use crate::carried::{Carried, Kept, mark_of};
 use crate::pair::kind;
-
-/// What survives of a node.
-#[derive(Clone, Default)]
-pub(crate) struct Disk {
-    store: StoreId,
-    log: protocol::Disk,
-    pub(crate) snapshot: Option<Kept>,
-    /// It replaced a damaged one, and reports that.
-    is_substitute: bool,
-}
-
-impl Disk {
-    fn empty(number: u128) -> Self {
-        Self { store: StoreId(number), ..Self::default() }
-    }
-
-    /// Whether its node has recorded the disks of all initial members.
-    pub(crate) fn is_bootstrapped(&self) -> bool {
-        self.log.durable().outline().snapshot.is_some()
-    }
-
-    /// The entries up to there.
-    pub(crate) fn entries(&self, upto: Index) -> impl Iterator<Item = &Entry> {
-        self.log.durable().entries().range(..=upto).map(|(_, entry)| entry)
-    }
-}
-
-/// A node at work.
-pub(crate) struct Member<E: Engine> {
-    pub(crate) replica: Replica<E, u8, u8>,
-    pub(crate) disk: Disk,
-    pub(crate) applied: Vec<u8>,
-    pub(crate) carried: Carried,
-    /// How many snapshots of others it has taken over.
-    restored: usize,
-}
-
-impl<E: Engine> Member<E> {
-    fn load(&mut self, now: Time, load: &Load) {
-        let entries = self.disk.log.durable().entries().range(load.range.clone());
-        let entries = entries.map(|(_, entry)| entry.clone()).collect();
-        self.replica.loaded(now, load, Ok(entries));
-    }
-}
+use crate::stepped::{SteppedReplica, Store};
 
 pub(crate) struct Trio<E: Engine> {
-    members: BTreeMap<u64, Member<E>>,
+    members: BTreeMap<u64, SteppedReplica<E>>,
     pub(crate) now: Time,
     /// Nodes without a connection.
     cut: BTreeSet<u64>,
@@ -120,83 +75,67 @@ impl<E: Engine> Trio<E> {
         trio
     }
 
+    /// Three that have decided command 1, and the leader.
+    pub(crate) fn led() -> (Self, u64) {
+        let mut trio = Self::new(0);
+        trio.decide(1, 1);
+        let leader = trio.leader_of(1);
+        (trio, leader)
+    }
+
     /// A node under this number on a new disk, whatever there was before.
     pub(crate) fn start_anew(&mut self, id: u64) {
-        self.disks += 1;
-        let disk = Disk::empty(self.disks);
-        self.start(id, disk);
+        self.start_among(id, &[1, 2, 3]);
     }
 
     /// The same, and the new disk reports that it replaced a damaged one.
     pub(crate) fn start_in_quarantine(&mut self, id: u64) {
-        self.disks += 1;
-        let disk = Disk { is_substitute: true, ..Disk::empty(self.disks) };
+        let disk = self.new_disk(true);
         self.start(id, disk);
     }
 
-    pub(crate) fn start(&mut self, id: u64, disk: Disk) {
-        self.start_given(id, disk, Membership::of_voters([1, 2, 3].map(NodeId)).unwrap());
+    pub(crate) fn start(&mut self, id: u64, disk: Store) {
+        self.start_given(id, disk, voters(1..=3));
     }
 
     /// Node 4, which is no initial member, on a new disk. It waits to be added, or to be readmitted.
     pub(crate) fn start_fourth(&mut self, is_substitute: bool) {
-        self.disks += 1;
-        let disk = Disk { is_substitute, ..Disk::empty(self.disks) };
+        let disk = self.new_disk(is_substitute);
         self.start_given(4, disk, Membership::default());
     }
 
     /// A node on a new disk, which was given these initial members.
     pub(crate) fn start_among(&mut self, id: u64, initial_members: &[u64]) {
+        let disk = self.new_disk(false);
+        self.start_given(id, disk, voters(initial_members.iter().copied()));
+    }
+
+    fn new_disk(&mut self, is_substitute: bool) -> Store {
         self.disks += 1;
-        let initial_members = Membership::of_voters(initial_members.iter().copied().map(NodeId)).unwrap();
-        self.start_given(id, Disk::empty(self.disks), initial_members);
+        Store::empty(StoreId(self.disks), is_substitute)
     }
 
-    fn start_given(&mut self, id: u64, mut disk: Disk, initial_members: Membership) {
-        disk.log.crash();
-        let cluster = ClusterName::new("trio").unwrap();
-        let incarnation = Incarnation(self.now.0);
-        let identity =
-            Identity { cluster, node: NodeId(id), engine: E::NAME, store: disk.store, incarnation };
-        let (now, options, engine) = (self.now, self.options.clone(), E::Options::default());
-        let (snapshot, applied) = disk.snapshot.clone().unzip();
-        let start = Start {
-            identity,
-            founders: initial_members,
-            snapshot,
-            now,
-            seed: self.now.0 + id,
-            options,
-            engine,
-        };
-        let (store, outline, is_substitute) =
-            (disk.store, disk.log.durable().outline().clone(), disk.is_substitute);
-        let recovered = Recovered { store, outline, is_substitute, notes: Vec::new() };
-        let replica = Replica::recover(start, recovered).unwrap();
-        let applied = applied.unwrap_or_default();
-        self.members.insert(id, Member { replica, disk, applied, carried: Carried::default(), restored: 0 });
+    fn start_given(&mut self, id: u64, disk: Store, initial_members: Membership) {
+        let (now, options) = (self.now, self.options.clone());
+        self.members
+            .insert(id, SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, options, now));
     }
 
-    pub(crate) fn disk(&self, id: u64) -> &Disk {
-        &self.members[&id].disk
+    pub(crate) fn disk(&self, id: u64) -> &Store {
+        &self.members[&id].store
     }
 
     /// What this node has applied.
     pub(crate) fn applied(&self, id: u64) -> &[u8] {
-        &self.members[&id].applied
+        &self.members[&id].state
     }
 
-    /// How many snapshots of others this node has taken over.
-    pub(crate) fn restored(&self, id: u64) -> usize {
-        self.members[&id].restored
+    pub(crate) fn replica(&self, id: u64) -> &SteppedReplica<E> {
+        &self.members[&id]
     }
 
-    pub(crate) fn replica(&self, id: u64) -> &Replica<E, u8, u8> {
-        &self.members[&id].replica
-    }
-
-    pub(crate) fn replica_mut(&mut self, id: u64) -> &mut Replica<E, u8, u8> {
-        &mut self.members.get_mut(&id).unwrap().replica
+    pub(crate) fn replica_mut(&mut self, id: u64) -> &mut SteppedReplica<E> {
+        self.members.get_mut(&id).unwrap()
     }
 
     /// Only these nodes are connected.
@@ -207,8 +146,11 @@ impl<E: Engine> Trio<E> {
 
     /// The transport of this node reports a lost connection to a peer.
     pub(crate) fn lose(&mut self, id: u64, peer: u64) {
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.arrival(self.now, LogTime::ZERO, Arrival::Unreachable(NodeId(peer)));
+        self.members.get_mut(&id).unwrap().arrival(
+            self.now,
+            LogTime::ZERO,
+            Arrival::Unreachable(NodeId(peer)),
+        );
     }
 
     /// The disk of this node does nothing; those of the others do.
@@ -245,7 +187,7 @@ impl<E: Engine> Trio<E> {
 
     /// Node 4, which is no initial member, reports to this node that its disk is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
-        let own = self.disk(id).store.0.to_le_bytes();
+        let own = self.disk(id).id.0.to_le_bytes();
         let head = [&[WORD][..], &4_u128.to_le_bytes(), &own, &[KNOWN_BY], &own].concat();
         self.arrive(4, id, Frame { head: head.into(), body: Bytes::new() });
     }
@@ -254,26 +196,27 @@ impl<E: Engine> Trio<E> {
     #[cfg(feature = "raft")]
     pub(crate) fn meet_one_that_waits(&mut self, id: u64) {
         self.start_fourth(false);
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.arrival(self.now, LogTime::ZERO, Arrival::Connected(NodeId(4)));
+        self.members.get_mut(&id).unwrap().arrival(self.now, LogTime::ZERO, Arrival::Connected(NodeId(4)));
     }
 
     pub(crate) fn propose(&mut self, id: u64, command: u8) {
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.propose(self.now, Bytes::copy_from_slice(&[command]), command);
+        self.members.get_mut(&id).unwrap().propose(self.now, Bytes::copy_from_slice(&[command]), command);
     }
 
     /// Proposes so many bytes. The test does not look at the outcome.
     #[cfg(feature = "raft")]
     pub(crate) fn propose_long(&mut self, id: u64, bytes: usize) {
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.propose(self.now, vec![0; bytes].into(), 0);
+        self.members.get_mut(&id).unwrap().propose(self.now, vec![0; bytes].into(), 0);
     }
 
     /// Proposes a request of a session. Its outcome is recorded under `ticket`.
     pub(crate) fn propose_in_session(&mut self, id: u64, op: SessionOp, command: u8, ticket: u8) {
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.propose_in_session(self.now, op, Bytes::copy_from_slice(&[command]), ticket);
+        self.members.get_mut(&id).unwrap().propose_in_session(
+            self.now,
+            op,
+            Bytes::copy_from_slice(&[command]),
+            ticket,
+        );
     }
 
     /// Proposes until it is answered, and lets time pass meanwhile.
@@ -290,8 +233,7 @@ impl<E: Engine> Trio<E> {
 
     /// An operator asks this node for something, and it is done.
     pub(crate) fn carry_out(&mut self, id: u64, admin_request: AdminRequest) {
-        let member = self.members.get_mut(&id).unwrap();
-        member.replica.administer(self.now, admin_request.clone(), 0);
+        self.ask(id, admin_request.clone());
         let before = self.administered.len();
         self.pass(Duration::from_secs(10));
         assert_eq!(self.administered[before..], [Ok(())], "{}: {admin_request:?}", E::NAME);
@@ -299,14 +241,12 @@ impl<E: Engine> Trio<E> {
 
     /// An operator asks this node for something.
     pub(crate) fn ask(&mut self, id: u64, admin_request: AdminRequest) {
-        let now = self.now;
-        self.replica_mut(id).administer(now, admin_request, 0);
+        self.members.get_mut(&id).unwrap().administer(self.now, admin_request, 0);
     }
 
     /// An operator forces the same.
     pub(crate) fn force(&mut self, id: u64, admin_request: AdminRequest) {
-        let now = self.now;
-        self.replica_mut(id).force(now, admin_request, 0);
+        self.members.get_mut(&id).unwrap().force(self.now, admin_request, 0);
     }
 
     /// How the last admin request ended.
@@ -360,38 +300,9 @@ impl<E: Engine> Trio<E> {
     /// Advances a node, and carries out its outputs.
     fn turn(&mut self, id: u64) -> Vec<OutgoingFrame> {
         let (now, member) = (self.now, self.members.get_mut(&id).unwrap());
-        let Member { replica, disk, applied, restored, .. } = member;
-        replica.advance(now, LogTime::ZERO);
-        assert!(replica.stopped().is_none(), "{:?}", replica.stopped());
-        let out = std::mem::take(replica.outputs());
-        if let Some((seq, batch)) = out.write {
-            disk.log.submit(seq, batch);
-        }
-        while self.stalled != Some(id)
-            && let Some(seq) = disk.log.complete()
-        {
-            replica.durable(now, seq);
-        }
-        for work in out.apply {
-            match work {
-                ApplyWork::Entry { entry, tickets } => {
-                    applied.extend(entry.commands().map(|command| command.unwrap()[0]));
-                    self.answered.extend(tickets.flatten());
-                    replica.applied(entry.index);
-                }
-                ApplyWork::Snapshot => {
-                    let mark = mark_of(replica, disk.log.durable().outline());
-                    disk.snapshot = Some((mark.clone(), applied.clone()));
-                    replica.snapshot_taken(now, Ok(mark));
-                }
-                ApplyWork::Restore(mark) => {
-                    *restored += 1;
-                    *applied = disk.snapshot.clone().expect("it was kept").1;
-                    replica.applied(mark.index);
-                }
-                ApplyWork::Bootstrapped(_) => {}
-            }
-        }
+        let out = member.turn(now, LogTime::ZERO, self.stalled == Some(id));
+        assert!(member.stopped().is_none(), "{:?}", member.stopped());
+        out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
         for action in out.actions {
             match action {
                 Action::Load(load) => member.load(now, &load),
@@ -425,6 +336,6 @@ impl<E: Engine> Trio<E> {
             return self.pieces.push((self.now, from, to, frame));
         }
         let Some(member) = self.members.get_mut(&to) else { return }; // it was never started
-        member.replica.arrival(self.now, LogTime::ZERO, Arrival::Frame { from: NodeId(from), frame });
+        member.receive(self.now, NodeId(from), frame);
     }
 }

@@ -1,0 +1,62 @@
+//! Sessions that end while no client writes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use node::{Applier, ApplyWork};
+use quorate::{Engine, Index, LogTime, SessionOp, Time};
+use tests::sum::Sum;
+
+use crate::pair::member;
+use crate::stepped::SteppedReplica;
+
+/// A member alone, with a wall clock and a real applier.
+struct Alone<E: Engine> {
+    replica: SteppedReplica<E>,
+    applier: Applier<Sum>,
+    now: Time,
+}
+
+impl<E: Engine> Alone<E> {
+    fn pass(&mut self, time: Duration) {
+        let end = self.now + time;
+        while self.now < end {
+            self.now = self.now + Duration::from_millis(500);
+            let wall = LogTime(1_793_491_200_000 + self.now.0 / 1_000_000);
+            for _ in 0..4 {
+                for work in self.replica.turn(self.now, wall, false).apply {
+                    let ApplyWork::Entry { entry, .. } = work else { continue };
+                    self.applier.apply(&entry, drop).unwrap();
+                    self.replica.applied(entry.index);
+                }
+            }
+        }
+    }
+
+    /// The last entry, and how many bytes a snapshot takes.
+    fn log_size(&self) -> (Index, usize) {
+        let mut bytes = Vec::new();
+        self.applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
+        (self.applier.applied(), bytes.len())
+    }
+}
+
+pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
+    let replica = member::<E>(1, 1, None);
+    let applier = Applier::new(Sum::default(), replica.engine().membership().clone());
+    let mut alone = Alone { replica, applier, now: Time::ZERO };
+    alone.pass(Duration::from_secs(5));
+    let before = alone.log_size();
+    for idle_max_ms in [10_000, 20_000, 30_000] {
+        let open = SessionOp::Open { idle_max_ms };
+        alone.replica.propose_in_session(alone.now, open, Bytes::new(), 1);
+    }
+    alone.pass(Duration::from_secs(5));
+    let opened = alone.log_size();
+    assert!(opened.1 > before.1);
+    alone.pass(Duration::from_secs(3600));
+    let (last, bytes) = alone.log_size();
+    assert_eq!(bytes, before.1);
+    // After a minute, two, four, and so on.
+    assert!(last.since(opened.0) <= 6, "an idle log grows from {} to {last}", opened.0);
+}

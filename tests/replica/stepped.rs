@@ -1,0 +1,168 @@
+//! [`SteppedReplica`]: a replica on its [`Store`], which every test here drives.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Options, Outputs, Replica, Start};
+use quorate::{
+    Arrival, ClusterName, Engine, Entry, Frame, Identity, Incarnation, Index, LogTime, Membership, NodeId,
+    Recovered, SnapshotMark, StoreId, Time,
+};
+use testkit::protocol::EngineDisk;
+
+/// A snapshot: its mark, and all commands applied.
+type Snapshot = (SnapshotMark, Vec<u8>);
+
+/// A snapshot goes in so many pieces.
+const PIECES: usize = 4;
+
+/// What survives of a node.
+#[derive(Clone, Default)]
+pub(crate) struct Store {
+    pub(crate) id: StoreId,
+    log: EngineDisk,
+    pub(crate) snapshot: Option<Snapshot>,
+    /// It replaced a damaged one, and reports that.
+    is_substitute: bool,
+}
+
+impl Store {
+    pub(crate) fn empty(id: StoreId, is_substitute: bool) -> Self {
+        Self { id, is_substitute, ..Self::default() }
+    }
+
+    /// Whether its node has recorded the disks of all initial members.
+    pub(crate) fn is_bootstrapped(&self) -> bool {
+        self.log.durable().outline().snapshot.is_some()
+    }
+
+    /// The entries up to there.
+    pub(crate) fn entries(&self, upto: Index) -> impl Iterator<Item = &Entry> {
+        self.log.durable().entries().range(..=upto).map(|(_, entry)| entry)
+    }
+}
+
+/// A replica whose outputs are carried out at once, and only those that the test asks for. The simulator's
+/// [`Member`](testkit::simulator::Member) has all of them carried out, after random delays.
+pub(crate) struct SteppedReplica<E: Engine> {
+    replica: Replica<E, u8, u8>,
+    pub(crate) store: Store,
+    /// The state machine: the first byte of each command applied.
+    pub(crate) state: Vec<u8>,
+    /// How many snapshots of others it has taken over.
+    pub(crate) restored: usize,
+    /// Snapshots under way, by the other end.
+    sending: BTreeMap<NodeId, Snapshot>,
+    receiving: BTreeMap<NodeId, Vec<u8>>,
+}
+
+impl<E: Engine> SteppedReplica<E> {
+    /// Starts on what the store holds durably.
+    pub(crate) fn start(
+        id: u64,
+        incarnation: Incarnation,
+        mut store: Store,
+        founders: Membership,
+        options: Options,
+        now: Time,
+    ) -> Self {
+        store.log.crash();
+        let cluster = ClusterName::new("stepped").unwrap();
+        let identity = Identity { cluster, node: NodeId(id), engine: E::NAME, store: store.id, incarnation };
+        let (snapshot, state) = store.snapshot.clone().unzip();
+        let engine = E::Options::default();
+        let start = Start { identity, founders, snapshot, now, seed: now.0 + id, options, engine };
+        let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
+        let recovered = Recovered { store: store.id, outline, is_substitute, notes: Vec::new() };
+        let (replica, state) = (Replica::recover(start, recovered).unwrap(), state.unwrap_or_default());
+        Self { replica, store, state, restored: 0, sending: BTreeMap::new(), receiving: BTreeMap::new() }
+    }
+
+    /// Advances the replica, and returns its outputs. Its writes are durable by then, unless its disk is stalled.
+    pub(crate) fn turn(&mut self, now: Time, wall: LogTime, is_stalled: bool) -> Outputs<u8, u8> {
+        self.replica.advance(now, wall);
+        let out = std::mem::take(self.replica.outputs());
+        if let Some((seq, batch)) = out.write.clone() {
+            self.store.log.submit(seq, batch);
+        }
+        while !is_stalled && let Some(seq) = self.store.log.complete() {
+            self.replica.durable(now, seq);
+        }
+        out
+    }
+
+    pub(crate) fn receive(&mut self, now: Time, from: NodeId, frame: Frame) {
+        self.replica.arrival(now, LogTime::ZERO, Arrival::Frame { from, frame });
+    }
+
+    /// Does the state machine's work, and adds the tickets of the commands that it answers.
+    pub(crate) fn apply(&mut self, now: Time, work: ApplyWork<u8>, answered: &mut impl Extend<u8>) {
+        match work {
+            ApplyWork::Entry { entry, tickets } => {
+                self.state.extend(entry.commands().map(|command| command.unwrap()[0]));
+                answered.extend(tickets.flatten());
+                self.replica.applied(entry.index);
+            }
+            ApplyWork::Snapshot => {
+                let (index, log) = (self.applied_index(), self.store.log.durable().outline());
+                let generation = log.generation_at(index).expect("the log has all that it holds");
+                let mark = SnapshotMark { index, generation, membership: self.engine().membership().clone() };
+                self.store.snapshot = Some((mark.clone(), self.state.clone()));
+                self.replica.snapshot_taken(now, Ok(mark));
+            }
+            ApplyWork::Restore(mark) => {
+                self.restored += 1;
+                self.state = self.store.snapshot.clone().expect("it was kept").1;
+                self.replica.applied(mark.index);
+            }
+            ApplyWork::Bootstrapped(_) => {}
+        }
+    }
+
+    pub(crate) fn load(&mut self, now: Time, load: &Load) {
+        let entries = self.store.log.durable().entries().range(load.range.clone());
+        let entries = entries.map(|(_, entry)| entry.clone()).collect();
+        self.replica.loaded(now, load, Ok(entries));
+    }
+
+    pub(crate) fn read_piece(&mut self, now: Time, read: &ChunkRead) {
+        // The one begun with is sent to its end, whatever is taken meanwhile.
+        if read.index.is_none() {
+            let newest = self.store.snapshot.clone().expect("what is compacted is in a snapshot");
+            self.sending.insert(read.to, newest);
+        }
+        let (mark, state) = &self.sending[&read.to];
+        let (from, total) = (read.offset as usize, state.len());
+        let upto = (from + total.div_ceil(PIECES)).min(total);
+        let bytes = Bytes::copy_from_slice(&state[from..upto]);
+        let chunk = Chunk { mark: mark.clone(), total: total as u64, offset: read.offset, bytes };
+        self.replica.chunk_read(now, read.to, Ok(chunk));
+    }
+
+    pub(crate) fn write_piece(&mut self, now: Time, write: ChunkWrite) {
+        let ChunkWrite { from, chunk: Chunk { mark, total, offset, bytes }, .. } = write;
+        let held = self.receiving.entry(from).or_default();
+        held.truncate(offset as usize);
+        held.extend_from_slice(&bytes);
+        if (held.len() as u64) < total {
+            return self.replica.chunk_written(from, mark.index, held.len() as u64);
+        }
+        self.store.snapshot = Some((mark.clone(), std::mem::take(held)));
+        self.replica.snapshot_received(now, from, mark, total);
+    }
+}
+
+impl<E: Engine> Deref for SteppedReplica<E> {
+    type Target = Replica<E, u8, u8>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.replica
+    }
+}
+
+impl<E: Engine> DerefMut for SteppedReplica<E> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.replica
+    }
+}
