@@ -4,12 +4,8 @@ use consensus_api::Index;
 use quorate_paxos::Body;
 
 use crate::multi::{
-    Ballots, Cluster, Packet, is_accept, is_accepted, is_ask, is_prepare, is_promise, timing,
+    Ballots, Cluster, Packet, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
 };
-
-fn is_learn(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Learn { .. })
-}
 
 /// A follower that missed something asks for it, and gets it in frames.
 #[test]

@@ -103,34 +103,15 @@ impl Ballots for Cluster {
     }
 }
 
-pub(crate) fn is_accept(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Accept(_))
-}
-
-pub(crate) fn is_ask(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Ask { .. })
-}
-
-pub(crate) fn is_order(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::TakeOver)
-}
-
-pub(crate) fn is_range(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::AcceptNoops { .. })
-}
-
-pub(crate) fn is_accepted(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Accepted { .. })
-}
-
-pub(crate) fn is_prepare(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Prepare { .. })
-}
-
-pub(crate) fn is_promise(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Promise { .. })
-}
-
-pub(crate) fn is_nack(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Nack { .. })
+kinds_of_packets! {
+    is_accept: Body::Accept(_),
+    is_ask: Body::Ask { .. },
+    is_order: Body::TakeOver,
+    is_range: Body::AcceptNoops { .. },
+    is_accepted: Body::Accepted { .. },
+    is_prepare: Body::Prepare { .. },
+    is_promise: Body::Promise { .. },
+    is_nack: Body::Nack { .. },
+    is_learn: Body::Learn { .. },
+    is_commit: Body::Commit(_),
 }

@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_paxos::Body;
-
-use crate::multi::{Ballots as _, Cluster, Packet, is_accept, is_order, is_prepare, timing};
-
-fn is_commit(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Commit(_))
-}
+use crate::multi::{Ballots as _, Cluster, Packet, is_accept, is_commit, is_order, is_prepare, timing};
 
 /// The successor knows that a slot is chosen, and continues above it, without sending it again. A member that lacks the slot, or holds it
 /// from the ballot before, asks for it without waiting for a heartbeat.

@@ -3,11 +3,7 @@
 use consensus_api::{Engine, Index};
 use quorate_paxos::single::{Body, Won};
 
-use super::{Ballots, Cluster, Packet, ballot, is_accept, is_chosen, timing};
-
-fn is_learn(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Learn { .. })
-}
+use super::{Ballots, Cluster, ballot, is_accept, is_chosen, is_learn, timing};
 
 /// The proposer's announcement is lost: a member that lacks entries learns so from any other, and asks for them.
 #[test]

@@ -68,26 +68,14 @@ pub(crate) fn half_done(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     proposal
 }
 
-pub(crate) fn is_prepare(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Prepare { .. })
-}
-
-pub(crate) fn is_promise(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Promise { .. })
-}
-
-pub(crate) fn is_accept(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Accept { .. })
-}
-
-pub(crate) fn is_accepted(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Accepted { .. })
-}
-
-pub(crate) fn is_chosen(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Chosen { .. })
-}
-
-pub(crate) fn is_nack(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Nack { .. })
+kinds_of_packets! {
+    is_prepare: Body::Prepare { .. },
+    is_promise: Body::Promise { .. },
+    is_accept: Body::Accept { .. },
+    is_accepted: Body::Accepted { .. },
+    is_chosen: Body::Chosen { .. },
+    is_nack: Body::Nack { .. },
+    is_learn: Body::Learn { .. },
+    is_poll: Body::Poll { .. },
+    is_polled: Body::Polled { .. },
 }

@@ -1,17 +1,8 @@
 //! Linearizable reads, without a leader and without writing.
 
 use consensus_api::{Engine, Refusal};
-use quorate_paxos::single::Body;
 
-use super::{Ballots, Cluster, Packet, half_done, timing};
-
-fn is_poll(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Poll { .. })
-}
-
-fn is_polled(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Polled { .. })
-}
+use super::{Ballots, Cluster, half_done, is_poll, is_polled, timing};
 
 #[test]
 fn any_member_reads_what_was_answered_at_any_other() {
