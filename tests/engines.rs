@@ -6,16 +6,37 @@
 
 use quorate::{Capabilities, Engine};
 
-/// Calls a macro once per engine that is compiled in, with a name and the type.
+/// Calls a macro once per engine that is compiled in, with a name, the type, and what follows the colon.
 #[macro_export]
 macro_rules! on_every_engine {
-    ($mount:ident) => {
+    ($($mount:ident)::+ $(: $($rest:tt)+)?) => {
         #[cfg(feature = "raft")]
-        $mount!(raft, quorate::Raft);
+        $($mount)::+!(raft, quorate::Raft $(, $($rest)+)?);
         #[cfg(feature = "multi-paxos")]
-        $mount!(multi_paxos, quorate::MultiPaxos);
+        $($mount)::+!(multi_paxos, quorate::MultiPaxos $(, $($rest)+)?);
         #[cfg(feature = "paxos")]
-        $mount!(paxos, quorate::Paxos);
+        $($mount)::+!(paxos, quorate::Paxos $(, $($rest)+)?);
+    };
+}
+
+/// Makes a test on one engine of each function in a list, which may begin with `async`. For [`on_every_engine`].
+#[macro_export]
+macro_rules! each {
+    ($name:ident, $engine:ty, async $($test:ident),+ $(,)?) => {
+        mod $name {
+            $(#[tokio::test]
+            async fn $test() {
+                super::$test::<$engine>().await;
+            })+
+        }
+    };
+    ($name:ident, $engine:ty, $($test:ident),+ $(,)?) => {
+        mod $name {
+            $(#[test]
+            fn $test() {
+                super::$test::<$engine>();
+            })+
+        }
     };
 }
 

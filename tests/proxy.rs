@@ -1,6 +1,6 @@
-//! [`Wire`]: a proxy between two nodes, in one direction, that can cause faults.
+//! [`Wire`]: a proxy between two nodes, in one direction, that can cause faults and counts what it carries.
 
-use std::net::SocketAddr;
+use std::net::{self, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -45,8 +45,16 @@ pub enum Fault {
 /// Frames from one node to another go over this: the one dials it, and it dials the other.
 pub struct Wire {
     fault: watch::Sender<Fault>,
-    overtaken: Arc<AtomicU64>,
+    address: SocketAddr,
+    counts: Arc<Counts>,
     acceptor: JoinHandle<()>,
+}
+
+#[derive(Default)]
+struct Counts {
+    connections: AtomicU64,
+    bytes: AtomicU64,
+    overtaken: AtomicU64,
 }
 
 /// How a connection ends.
@@ -58,24 +66,27 @@ enum End {
 }
 
 impl Wire {
-    /// A wire that listens there and leads to `to`.
-    pub fn new(listener: TcpListener, to: SocketAddr) -> Self {
+    /// A wire that listens at a free port and leads to `to`. It needs a runtime.
+    pub fn to(to: SocketAddr) -> Self {
+        let listener = net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        listener.set_nonblocking(true).expect("an open socket");
+        let address = listener.local_addr().expect("it listens");
+        let listener = TcpListener::from_std(listener).expect("a runtime");
         let fault = watch::Sender::new(Fault::None);
         let faults = fault.subscribe();
-        let overtaken = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&overtaken);
+        let counts = Arc::new(Counts::default());
+        let counted = Arc::clone(&counts);
         let acceptor = tokio::spawn(async move {
-            let accepted = Arc::new(AtomicU64::new(0));
             let mut connections = JoinSet::new();
             while let Ok((near, _)) = listener.accept().await {
-                let number = accepted.fetch_add(1, Ordering::Relaxed) + 1;
-                let (faults, counted, accepted) = (faults.clone(), counted.clone(), accepted.clone());
+                let number = counted.connections.fetch_add(1, Ordering::Relaxed) + 1;
+                let (faults, counted) = (faults.clone(), counted.clone());
                 connections.spawn(async move {
                     let Ok(mut far) = TcpStream::connect(to).await else { return };
-                    if let Some((bytes, late)) = carry(near, &mut far, faults).await {
+                    if let Some((bytes, late)) = carry(near, &mut far, faults, &counted).await {
                         sleep(late).await;
-                        let is_overtaken = accepted.load(Ordering::Relaxed) > number;
-                        counted.fetch_add(u64::from(is_overtaken), Ordering::Relaxed);
+                        let is_overtaken = counted.connections.load(Ordering::Relaxed) > number;
+                        counted.overtaken.fetch_add(u64::from(is_overtaken), Ordering::Relaxed);
                         let _ = far.write_all(&bytes).await;
                         let _until_it_is_closed = far.read_to_end(&mut Vec::new()).await;
                     }
@@ -83,12 +94,22 @@ impl Wire {
                 while connections.try_join_next().is_some() {}
             }
         });
-        Self { fault, overtaken, acceptor }
+        Self { fault, address, counts, acceptor }
+    }
+
+    /// Where it listens.
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// How many connections it has accepted, and how many bytes it has read in both directions.
+    pub fn traffic(&self) -> [u64; 2] {
+        [&self.counts.connections, &self.counts.bytes].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// How often what a connection carried came in after another one had been dialled.
     pub fn overtaken(&self) -> u64 {
-        self.overtaken.load(Ordering::Relaxed)
+        self.counts.overtaken.load(Ordering::Relaxed)
     }
 
     /// From now on it does that, to connections that there are as well.
@@ -109,14 +130,15 @@ async fn carry(
     mut near: TcpStream,
     far: &mut TcpStream,
     faults: watch::Receiver<Fault>,
+    counts: &Counts,
 ) -> Option<(Vec<u8>, Duration)> {
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let end = {
         let (mut near_in, mut near_out) = near.split();
         let (mut far_in, mut far_out) = far.split();
         tokio::select! {
-            end = pump(&mut near_in, &mut far_out, faults.clone()) => end,
-            end = pump(&mut far_in, &mut near_out, faults) => match end {
+            end = pump(&mut near_in, &mut far_out, faults.clone(), counts) => end,
+            end = pump(&mut far_in, &mut near_out, faults, counts) => match end {
                 End::Late(..) => End::Closed, // no client is left to answer
                 end => end,
             },
@@ -138,11 +160,13 @@ async fn pump(
     from: &mut (impl AsyncReadExt + Unpin),
     to: &mut (impl AsyncWriteExt + Unpin),
     faults: watch::Receiver<Fault>,
+    counts: &Counts,
 ) -> End {
     let mut bytes = vec![0; 16 << 10];
     let mut carried = 0;
     loop {
         let Ok(mut read @ 1..) = from.read(&mut bytes).await else { return End::Closed };
+        counts.bytes.fetch_add(read as u64, Ordering::Relaxed);
         let fault = *faults.borrow();
         match fault {
             Fault::Delay(wait) => sleep(wait).await,

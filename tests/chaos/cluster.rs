@@ -8,7 +8,6 @@ use quorate::{
     TcpOptions, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use tests::proxy::{Fault, Wire};
@@ -46,10 +45,9 @@ impl Cluster {
         let mut wires = BTreeMap::new();
         let mut peers: BTreeMap<u64, Vec<_>> = BTreeMap::new();
         for (from, to) in MEMBERS.iter().flat_map(|from| MEMBERS.map(|to| (*from, to))) {
-            let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-            let address = proxy.local_addr().expect("it is bound");
-            wires.insert((from, to), Wire::new(proxy, listeners[&to].local_addr()));
-            peers.entry(from).or_default().push((to, address));
+            let wire = Wire::to(listeners[&to].local_addr());
+            peers.entry(from).or_default().push((to, wire.address()));
+            wires.insert((from, to), wire);
         }
         // A dead peer is found within a second.
         let options = TcpOptions { silence_max: Duration::from_secs(1), ..TcpOptions::default() };

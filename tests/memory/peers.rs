@@ -10,7 +10,6 @@ use storage_file::disk::RealFolder;
 use storage_file::faulty::{FaultPlan, Operation};
 use tempfile::TempDir;
 use tests::proxy::{Fault, Wire};
-use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::{
@@ -36,9 +35,8 @@ impl Cluster {
         let listeners = try_join_all((0..3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
         let mut peers: Vec<_> =
             (1_u64..).zip(listeners.iter().map(quorate::TcpListener::local_addr)).collect();
-        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let third = std::mem::replace(&mut peers[2].1, relay.local_addr().unwrap());
-        let (wire, dir) = (Wire::new(relay, third), tempfile::tempdir().unwrap());
+        let (wire, dir) = (Wire::to(peers[2].1), tempfile::tempdir().unwrap());
+        peers[2].1 = wire.address();
         // A connection that the transport closed would give back what waits for it.
         let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
         let tcp = tcp.control_queue_bytes_max(MIB).data_queue_bytes_max(MIB).bulk_queue_bytes_max(MIB);
@@ -118,20 +116,7 @@ async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets<E: Engine>() {
     cluster.stop().await;
 }
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        mod $name {
-            #[tokio::test]
-            async fn a_peer_that_reads_nothing_costs_no_more_than_the_budgets() {
-                super::a_peer_that_reads_nothing_costs_no_more_than_the_budgets::<$engine>().await;
-            }
-
-            #[tokio::test]
-            async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets() {
-                super::a_peer_whose_disk_hangs_costs_no_more_than_the_budgets::<$engine>().await;
-            }
-        }
-    };
+tests::on_every_engine! { tests::each: async
+    a_peer_that_reads_nothing_costs_no_more_than_the_budgets,
+    a_peer_whose_disk_hangs_costs_no_more_than_the_budgets,
 }
-
-tests::on_every_engine!(mount);
