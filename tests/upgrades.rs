@@ -34,21 +34,7 @@ use self::unstated::{
 
 /// Runs every test on one engine, each within a runtime and three minutes.
 macro_rules! on_engine {
-    ($name:ident, $engine:ty) => {
-        on_engine!($name, $engine,
-            a_command_with_another_field_waits_until_the_last_member_is_upgraded
-            a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that
-            a_cluster_that_begins_with_a_later_version_serves_its_first_request
-            what_needs_a_later_version_ends_where_no_cluster_is
-            a_state_given_to_all_initial_members_reaches_new_nodes
-            a_state_given_at_the_bootstrap_reaches_new_nodes
-            initial_members_keep_the_state_they_bootstrapped_with
-            a_command_that_others_cannot_read_stops_no_node
-            another_command_waits_until_all_know_it_and_the_old_ones_go_on
-            an_enum_inside_a_command_may_grow_but_not_change
-            initial_members_with_different_states_do_not_bootstrap);
-    };
-    ($name:ident, $engine:ty, $($test:ident)+) => {
+    ($name:ident, $engine:ty, $($test:ident,)+) => {
         mod $name {
             $(#[test]
             fn $test() {
@@ -62,7 +48,19 @@ macro_rules! on_engine {
     };
 }
 
-tests::on_every_engine!(on_engine);
+tests::on_every_engine! { on_engine:
+    a_command_with_another_field_waits_until_the_last_member_is_upgraded,
+    a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that,
+    a_cluster_that_begins_with_a_later_version_serves_its_first_request,
+    what_needs_a_later_version_ends_where_no_cluster_is,
+    a_state_given_to_all_initial_members_reaches_new_nodes,
+    a_state_given_at_the_bootstrap_reaches_new_nodes,
+    initial_members_keep_the_state_they_bootstrapped_with,
+    a_command_that_others_cannot_read_stops_no_node,
+    another_command_waits_until_all_know_it_and_the_old_ones_go_on,
+    an_enum_inside_a_command_may_grow_but_not_change,
+    initial_members_with_different_states_do_not_bootstrap,
+}
 
 const SHORT_SEGMENTS: FileLogOptions =
     FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };

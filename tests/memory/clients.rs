@@ -259,30 +259,9 @@ async fn clients_that_vanish_give_everything_back<E: Engine>() {
     }
 }
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        mod $name {
-            #[tokio::test]
-            async fn requests_that_cannot_be_carried_out_wait_in_their_sockets() {
-                super::requests_that_cannot_be_carried_out_wait_in_their_sockets::<$engine>().await;
-            }
-
-            #[tokio::test]
-            async fn answers_that_nobody_reads_stay_within_their_budget() {
-                super::answers_that_nobody_reads_stay_within_their_budget::<$engine>().await;
-            }
-
-            #[tokio::test]
-            async fn large_answers_to_the_commands_of_one_entry_stay_within_their_budget() {
-                super::large_answers_to_the_commands_of_one_entry_stay_within_their_budget::<$engine>().await;
-            }
-
-            #[tokio::test]
-            async fn clients_that_vanish_give_everything_back() {
-                super::clients_that_vanish_give_everything_back::<$engine>().await;
-            }
-        }
-    };
+tests::on_every_engine! { tests::each: async
+    requests_that_cannot_be_carried_out_wait_in_their_sockets,
+    answers_that_nobody_reads_stay_within_their_budget,
+    large_answers_to_the_commands_of_one_entry_stay_within_their_budget,
+    clients_that_vanish_give_everything_back,
 }
-
-tests::on_every_engine!(mount);

@@ -60,35 +60,18 @@ fn led<E: Engine>(options: E::Options) -> Workbench<E> {
     bench
 }
 
-fn elections_from_the_beginning<E: Engine>(options: E::Options) {
-    let mut start = Workbench::<E>::new(3, options, 1);
+fn elections_from_the_beginning<E: Engine>() {
+    let mut start = Workbench::<E>::new(3, E::Options::default(), 1);
     start.sync_at_once = true;
     explore("two candidates from the beginning", &start, bounds(&[1, 2], 2, 0));
 }
 
 /// With a disk that loses what was not synced.
-fn a_proposal_under_a_leader_and_a_crash<E: Engine>(options: E::Options) {
-    explore("a proposal, a rival and a crash", &led::<E>(options), bounds(&[2], 3, 1));
+fn a_proposal_under_a_leader_and_a_crash<E: Engine>() {
+    explore("a proposal, a rival and a crash", &led::<E>(E::Options::default()), bounds(&[2], 3, 1));
 }
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        mod $name {
-            #[test]
-            fn elections_from_the_beginning() {
-                super::elections_from_the_beginning::<$engine>(
-                    <$engine as quorate::Engine>::Options::default(),
-                );
-            }
-
-            #[test]
-            fn a_proposal_under_a_leader_and_a_crash() {
-                super::a_proposal_under_a_leader_and_a_crash::<$engine>(
-                    <$engine as quorate::Engine>::Options::default(),
-                );
-            }
-        }
-    };
+tests::on_every_engine! { tests::each:
+    elections_from_the_beginning,
+    a_proposal_under_a_leader_and_a_crash,
 }
-
-tests::on_every_engine!(mount);

@@ -10,23 +10,12 @@ mod meter;
 mod served;
 mod values;
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        mod $name {
-            #[test]
-            fn either_end_of_each_range_does_no_harm() {
-                crate::members::either_end_of_each_range_does_no_harm::<$engine>();
-            }
+use members::{either_end_of_each_range_does_no_harm, what_passes_the_check_does_no_harm};
 
-            #[test]
-            fn what_passes_the_check_does_no_harm() {
-                crate::members::what_passes_the_check_does_no_harm::<$engine>();
-            }
-        }
-    };
+tests::on_every_engine! { tests::each:
+    either_end_of_each_range_does_no_harm,
+    what_passes_the_check_does_no_harm,
 }
-
-tests::on_every_engine!(mount);
 
 /// Outside of their ranges these would undo each change of members, or fill the memory.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]

@@ -134,35 +134,10 @@ fn on_a_healthy_cluster_no_outcome_is_unknown<E: Engine>() {
     }
 }
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        mod $name {
-            #[test]
-            fn sample() {
-                super::sample::<$engine>();
-            }
-
-            #[test]
-            fn same_seed_same_run() {
-                super::same_seed_same_run::<$engine>();
-            }
-
-            #[test]
-            fn snapshots_reach_those_who_were_away() {
-                super::snapshots_reach_those_who_were_away::<$engine>();
-            }
-
-            #[test]
-            fn damage_after_an_orderly_end_is_refused() {
-                super::damage_after_an_orderly_end_is_refused::<$engine>();
-            }
-
-            #[test]
-            fn on_a_healthy_cluster_no_outcome_is_unknown() {
-                super::on_a_healthy_cluster_no_outcome_is_unknown::<$engine>();
-            }
-        }
-    };
+tests::on_every_engine! { tests::each:
+    sample,
+    same_seed_same_run,
+    snapshots_reach_those_who_were_away,
+    damage_after_an_orderly_end_is_refused,
+    on_a_healthy_cluster_no_outcome_is_unknown,
 }
-
-tests::on_every_engine!(mount);

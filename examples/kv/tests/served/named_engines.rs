@@ -29,16 +29,7 @@ fn it_runs<E: Engine>() {
     assert!(said.contains(&format!("(engine {}, ", E::NAME)), "{said}");
 }
 
-macro_rules! mount {
-    ($name:ident, $engine:ty) => {
-        #[test]
-        fn $name() {
-            it_runs::<$engine>();
-        }
-    };
-}
-
-tests::on_every_engine!(mount);
+tests::on_every_engine!(tests::each: it_runs);
 
 #[cfg(feature = "paxos")]
 #[test]
