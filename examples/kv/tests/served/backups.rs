@@ -4,14 +4,13 @@ use std::fs;
 
 use quorate::{AdminClient, Secret};
 
+use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, answer_of, kv, wait_for};
 
 #[test]
 fn a_backup_of_a_cluster_that_is_lost_begins_another() {
-    let folder = tempfile::TempDir::new().expect("a folder for the test");
-    let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
-    let (secret, backup) = (path("secret"), path("backup"));
-    fs::write(&secret, "secret of the operators").expect("a file can be written");
+    let folder = Files::new();
+    let (secret, backup) = (folder.write("secret", "secret of the operators"), folder.path("backup"));
     let mut cluster =
         Cluster::start_with(&["--client-listen", "{sessions}", "--client-admin-secret-file", &secret]);
     cluster.set(1, "k", "v");

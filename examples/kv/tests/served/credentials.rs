@@ -1,18 +1,14 @@
 //! Members that show the others the wrong thing: each is kept out, and both sides say why. And files that are of no use:
 //! each keeps the member from starting.
 
-use std::fs;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use tempfile::TempDir;
-
-use crate::processes::{Cluster, answer_of, last_output_of, run_to_end, wait_for};
+use crate::files::Files;
+use crate::processes::{Cluster, answer_of, last_output_of, run_to_end};
 
 /// Starts another process as member 3, which the others must refuse, and returns its output about that.
 pub(crate) fn is_kept_out(cluster: &Cluster, command: &mut Command) -> String {
-    let mut process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
-    wait_for("the member to serve", || cluster.connect(3).ok());
+    let mut process = cluster.start_piped(3, command);
     let answered: Result<String, _> = cluster.ask(3, &["SET", "k", "v"]);
     let refusal = answered.expect_err("nobody lets it in");
     assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
@@ -37,32 +33,27 @@ fn bare(cluster: &Cluster, id: u64, options: &[&str]) -> Command {
     bare
 }
 
-fn path_in(folder: &Path, name: &str) -> String {
-    folder.join(name).to_string_lossy().into_owned()
-}
-
 #[test]
 fn a_secret_keeps_out_peers_with_another_or_none() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let path = |name: &str| path_in(folder.path(), name);
-    fs::write(path("secret"), "0123456789abcdef0123456789abcdef\n").expect("a file can be written");
-    fs::write(path("other"), "fedcba9876543210fedcba9876543210\n").expect("a file can be written");
-    fs::write(path("short"), "sesame").expect("a file can be written");
-    let mut cluster = Cluster::start_with(&["--secret-file", &path("secret")]);
+    let folder = Files::new();
+    folder.write("secret", "0123456789abcdef0123456789abcdef\n");
+    folder.write("other", "fedcba9876543210fedcba9876543210\n");
+    folder.write("short", "sesame");
+    let mut cluster = Cluster::start_with(&["--secret-file", &folder.path("secret")]);
     cluster.kill(3);
-    let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &["--secret-file", &path("other")]));
+    let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &["--secret-file", &folder.path("other")]));
     assert!(said.contains("were given different secrets; give all nodes the same"), "{said}");
     let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &[]));
     assert!(said.contains("demands proof of a shared secret, and node 3 was given none"), "{said}");
-    fs::write(path("long"), vec![b'x'; 5_000]).expect("a file can be written");
-    let nowhere = format!("cannot read the shared secret from {}: ", path("nowhere"));
+    folder.write("long", vec![b'x'; 5_000]);
+    let nowhere = format!("cannot read the shared secret from {}: ", folder.path("nowhere"));
     for (file, words) in [
         ("short", ["has 6 bytes, at least 16 are needed", "`openssl rand -hex 32` makes one"]),
         ("long", ["has 5000 bytes, at most 4096 are taken", "is it the right file?"]),
         ("nowhere", [&nowhere, "correct its path or its rights"]),
         (".", ["cannot read the shared secret from", "correct its path or its rights"]),
     ] {
-        refuses_to_start(&mut bare(&cluster, 3, &["--secret-file", &path(file)]), &words);
+        refuses_to_start(&mut bare(&cluster, 3, &["--secret-file", &folder.path(file)]), &words);
     }
     cluster.start_member(3);
     cluster.assert_converged();
@@ -116,9 +107,8 @@ fn options_of_certificates_come_together_and_name_files() {
 
 #[test]
 fn a_secret_that_the_others_do_not_have_keeps_oneself_out() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let secret = path_in(folder.path(), "secret");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef\n").expect("a file can be written");
+    let folder = Files::new();
+    let secret = folder.write("secret", "0123456789abcdef0123456789abcdef\n");
     let mut cluster = Cluster::start();
     cluster.kill(3);
     let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &["--secret-file", &secret]));

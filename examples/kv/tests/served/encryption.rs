@@ -2,54 +2,36 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use tempfile::TempDir;
-
+use crate::files::Files;
 use crate::processes::{Cluster, answer_of, kv, wait_for};
 use tests::ports::free_ports;
 
-/// Writes a new authority to a folder, and a certificate for this machine with its key.
-fn issue(folder: &Path) {
-    let mut params = CertificateParams::new([]).expect("no names are good names");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // OpenSSL takes a certificate whose authority has the same name for its own authority.
-    params.distinguished_name.push(DnType::CommonName, "the authority of a test");
-    let authority =
-        CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority");
-    let key = KeyPair::generate().expect("a key");
-    let params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a good name");
-    let certificate = params.signed_by(&key, &authority).expect("a certificate");
-    for (name, text) in
-        [("ca.pem", authority.pem()), ("node.pem", certificate.pem()), ("key.pem", key.serialize_pem())]
-    {
-        fs::write(folder.join(name), text).expect("a file can be written");
+/// Whether this client is installed. Prints that the test is skipped if not.
+fn is_installed(client: &str) -> bool {
+    let is_installed = Command::new(client).arg("--version").output().is_ok();
+    if !is_installed {
+        println!("skipped: no {client} is installed to connect with");
     }
+    is_installed
+}
+
+/// Members that show their clients the certificate of this machine, and have these further options.
+fn encrypting(folder: &Files, options: &[&str]) -> Cluster {
+    let (certificate, key) = (folder.path("host.pem"), folder.path("host-key.pem"));
+    Cluster::assembled(&[options, &["--client-tls-cert", &certificate, "--client-tls-key", &key]].concat())
 }
 
 #[test]
 fn redis_clients_connect_with_tls() {
-    if Command::new("redis-cli").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: no redis-cli is installed to connect with");
+    if !is_installed("redis-cli") {
         return;
     }
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
-    let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let folder = Files::new().with_new_certificates();
     let [port] = free_ports();
     let (address, port) = (format!("127.0.0.1:{port}"), port.to_string());
-    let mut cluster = Cluster::assembled(&[
-        "--requirepass",
-        "sesame",
-        "--tls-listen",
-        &address,
-        "--client-tls-cert",
-        &path("node.pem"),
-        "--client-tls-key",
-        &path("key.pem"),
-    ]);
+    let mut cluster = encrypting(&folder, &["--requirepass", "sesame", "--tls-listen", &address]);
     cluster.start_member(1); // what is asked here takes no others
     let echo = |text: &str, authority: &str| {
         let mut client = Command::new("redis-cli");
@@ -74,43 +56,35 @@ fn redis_clients_connect_with_tls() {
                 .env("REDISCLI_AUTH", "sesame"),
         )
     };
-    let told = status(&["--tls-ca", &path("ca.pem")]);
+    let told = status(&["--tls-ca", &folder.path("ca.pem")]);
     assert!(told.as_ref().is_ok_and(|told| told.contains("node 1 ")), "{told:?}");
     assert!(status(&[]).is_err(), "without TLS nothing is answered there");
 
-    fs::copy(path("ca.pem"), path("first-ca.pem")).expect("a file can be copied");
+    fs::copy(folder.path("ca.pem"), folder.path("first-ca.pem")).expect("a file can be copied");
     let long = "x".repeat(3 << 20);
-    assert!(echo(&long, &path("first-ca.pem")).trim_end() == long, "all of it comes back");
+    assert!(echo(&long, &folder.path("first-ca.pem")).trim_end() == long, "all of it comes back");
 
-    issue(folder.path());
+    let folder = folder.with_new_certificates();
     cluster.signal(1, "-HUP");
-    wait_for("the new certificate", || (echo("hello", &path("ca.pem")).trim_end() == "hello").then_some(()));
-    assert!(!echo("hello", &path("first-ca.pem")).contains("hello"), "the old one is still shown");
+    wait_for("the new certificate", || {
+        (echo("hello", &folder.path("ca.pem")).trim_end() == "hello").then_some(())
+    });
+    assert!(!echo("hello", &folder.path("first-ca.pem")).contains("hello"), "the old one is still shown");
 }
 
 #[test]
 fn browsers_connect_with_tls() {
-    if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: no curl is installed to connect with");
+    if !is_installed("curl") {
         return;
     }
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
-    let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let folder = Files::new().with_new_certificates();
     let [port] = free_ports();
     let address = format!("127.0.0.1:{port}");
-    let mut cluster = Cluster::assembled(&[
-        "--https",
-        &address,
-        "--client-tls-cert",
-        &path("node.pem"),
-        "--client-tls-key",
-        &path("key.pem"),
-    ]);
+    let mut cluster = encrypting(&folder, &["--https", &address]);
     cluster.start_member(1);
     let get = |scheme: &str| {
-        let url = format!("{scheme}://{address}/health");
-        answer_of(Command::new("curl").args(["-sS", "--noproxy", "*", "--cacert", &path("ca.pem"), &url]))
+        let (url, authority) = (format!("{scheme}://{address}/health"), folder.path("ca.pem"));
+        answer_of(Command::new("curl").args(["-sS", "--noproxy", "*", "--cacert", &authority, &url]))
     };
     assert_eq!(get("https"), Ok("ok".to_owned()));
     assert!(get("http").is_err());
@@ -118,19 +92,10 @@ fn browsers_connect_with_tls() {
 
 #[test]
 fn clients_with_sessions_must_use_tls_once_there_is_a_certificate() {
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
-    let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
-    let cluster = Cluster::start_with(&[
-        "--client-listen",
-        "{sessions}",
-        "--client-tls-cert",
-        &path("node.pem"),
-        "--client-tls-key",
-        &path("key.pem"),
-    ]);
+    let folder = Files::new().with_new_certificates();
+    let cluster = encrypting(&folder, &["--client-listen", "{sessions}"]).started();
     let set = |options: &[&str]| answer_of(cluster.session_client().args(options).args(["SET", "k", "v"]));
-    assert_eq!(set(&["--tls-ca", &path("ca.pem")]), Ok("OK".to_owned()));
+    assert_eq!(set(&["--tls-ca", &folder.path("ca.pem")]), Ok("OK".to_owned()));
     let refused = set(&["--deadline", "1"]).expect_err("it is refused");
     assert!(refused.contains("it demands TLS"), "{refused}");
 }

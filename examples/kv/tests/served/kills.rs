@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use testkit::Random;
 
 use crate::load::{Load, connect};
-use crate::processes::{Cluster, MEMBERS, PATIENCE, command};
+use crate::processes::{Cluster, MEMBERS, command, wait_for};
 
 /// Clients that write keys of their own, as fast as they can.
 const WRITERS: u64 = 6;
@@ -85,11 +85,8 @@ fn kill_at_random(cluster: &mut Cluster, time: Duration, dice: &mut Random, writ
 }
 
 fn writes_again(written: &AtomicU64) {
-    let (before, since) = (written.load(Ordering::Relaxed), Instant::now());
-    while written.load(Ordering::Relaxed) < before + 20 {
-        assert!(since.elapsed() < PATIENCE, "nothing was written for {PATIENCE:?}");
-        sleep(Duration::from_millis(20));
-    }
+    let before = written.load(Ordering::Relaxed);
+    wait_for("writes to continue", || (written.load(Ordering::Relaxed) >= before + 20).then_some(()));
 }
 
 /// Writes growing numbers to its own keys, through whatever member answers; and reads back now and then.

@@ -10,6 +10,7 @@ mod discovery;
 #[cfg(feature = "tls")]
 mod encryption;
 mod exactly_once;
+mod files;
 mod habits;
 mod kills;
 mod left_behind;

@@ -1,30 +1,24 @@
 //! Which password or secret admits a client, and what a member logs of refused clients.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
 use quorate::{AdminClient, Secret};
 use redis::RedisResult;
-use tempfile::TempDir;
 
 use crate::console::told;
 use crate::differential::encode;
+use crate::files::Files;
 use crate::processes::{Cluster, answer_of, command, connect, kv, last_output_of, wait_for};
 use tests::ports::free_ports;
 
 #[test]
 fn each_password_and_each_secret_permits_what_it_is_for() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
-        fs::write(&path, text).expect("a file can be written");
-        path.to_string_lossy().into_owned()
-    };
-    let password = file("password", "open sesame\n");
+    let folder = Files::new();
+    let password = folder.write("password", "open sesame\n");
     let [service, operator] =
-        ["service", "operator"].map(|name| file(name, &format!("secret of the {name}\n")));
+        ["service", "operator"].map(|name| folder.write(name, format!("secret of the {name}\n")));
     let cluster = Cluster::start_with(&[
         "--requirepass",
         "sesame",

@@ -72,7 +72,8 @@ impl Cluster {
         }
     }
 
-    fn started(mut self) -> Self {
+    /// Starts all three, and waits for a leader.
+    pub(crate) fn started(mut self) -> Self {
         MEMBERS.into_iter().for_each(|id| self.start_member(id));
         self.leader();
         // A member that is not bootstrapped before another is killed waits for it.
@@ -102,6 +103,13 @@ impl Cluster {
         said.read_line(&mut line).expect("its output can be read");
         assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} said {line:?}");
         self.members.insert(id, process);
+    }
+
+    /// Starts a process in the place of a member, with its errors piped, and waits until it serves.
+    pub(crate) fn start_piped(&self, id: u64, command: &mut Command) -> Child {
+        let process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
+        wait_for("the member to serve", || self.connect(id).ok());
+        process
     }
 
     /// Where a member takes sessions, or whatever `{sessions}` is used for.

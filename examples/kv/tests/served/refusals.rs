@@ -1,6 +1,5 @@
 //! Mistakes of operators: each is refused with a sentence that says what to do.
 
-use std::process::Stdio;
 use std::thread::scope;
 
 use crate::credentials::is_kept_out;
@@ -88,8 +87,7 @@ fn a_list_of_peers_that_contradicts_the_log_is_reported_and_the_log_counts() {
     let [nobody] = free_ports();
     let mut command = cluster.command(3);
     command.args(["--peer", &format!("4=127.0.0.1:{nobody}")]);
-    let mut process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
-    wait_for("the member to serve", || cluster.connect(3).ok());
+    let mut process = cluster.start_piped(3, &mut command);
     assert_eq!(cluster.ask(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
     let said = last_output_of(&mut process);
     assert!(

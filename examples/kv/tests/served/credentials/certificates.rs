@@ -2,43 +2,18 @@
 
 use std::io::{BufRead, BufReader};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
-
 use super::*;
 
-/// Writes an authority and certificates of the members 1 to 3 to a folder.
-fn issue(folder: &Path) {
-    fs::create_dir_all(folder).expect("a folder for certificates");
-    let write = |name: &str, text: String| {
-        fs::write(folder.join(name), text).expect("a file can be written");
-    };
-    let mut params = CertificateParams::new([]).expect("no names are good names");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().expect("a key");
-    let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
-    write("ca.pem", authority.pem());
-    for id in 1..=3 {
-        let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new([format!("node-{id}.kv.quorate")]).expect("a good name");
-        let certificate = params.signed_by(&key, &authority).expect("a certificate");
-        write(&format!("node-{id}.pem"), certificate.pem());
-        write(&format!("node-{id}-key.pem"), key.serialize_pem());
-        params.not_after = date_time_ymd(2020, 1, 1);
-        let certificate = params.signed_by(&key, &authority).expect("a certificate");
-        write(&format!("node-{id}-of-2019.pem"), certificate.pem());
-    }
-}
-
 /// The options of a member that shows the certificate of `id` from a folder.
-fn options(folder: &Path, id: &str) -> Vec<String> {
+fn options(folder: &Files, id: &str) -> Vec<String> {
     let files = [&format!("node-{id}.pem"), &format!("node-{id}-key.pem"), "ca.pem"];
     options_of(folder, files)
 }
 
 /// The options of a member with these files: its certificate, its key and the authority.
-fn options_of(folder: &Path, files: [&str; 3]) -> Vec<String> {
+fn options_of(folder: &Files, files: [&str; 3]) -> Vec<String> {
     let named = ["--tls-cert", "--tls-key", "--tls-ca"].into_iter().zip(files);
-    named.flat_map(|(option, file)| [option.to_owned(), path_in(folder, file)]).collect()
+    named.flat_map(|(option, file)| [option.to_owned(), folder.path(file)]).collect()
 }
 
 fn as_strs(options: &[String]) -> Vec<&str> {
@@ -47,10 +22,7 @@ fn as_strs(options: &[String]) -> Vec<&str> {
 
 #[test]
 fn certificates_keep_out_peers_with_a_wrong_one_or_none() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let (good, bad) = (folder.path().join("good"), folder.path().join("bad"));
-    issue(&good);
-    issue(&bad);
+    let [good, bad] = [(); 2].map(|()| Files::new().with_new_certificates());
     let mut cluster = Cluster::start_with(&as_strs(&options(&good, "{id}")));
     cluster.kill(3);
     let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &as_strs(&options(&bad, "3"))));
@@ -69,36 +41,31 @@ fn certificates_keep_out_peers_with_a_wrong_one_or_none() {
 
 #[test]
 fn certificates_among_members_without_keep_oneself_out() {
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
+    let folder = Files::new().with_new_certificates();
     let mut cluster = Cluster::start();
     cluster.kill(3);
-    let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &as_strs(&options(folder.path(), "3"))));
+    let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &as_strs(&options(&folder, "3"))));
     assert!(said.contains("use TLS on all nodes or on none"), "{said}");
 }
 
 /// Each of the three files missing, or holding something else; and all of them good, but another member's.
 #[test]
 fn certificates_that_are_of_no_use_keep_it_from_starting() {
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
-    let write = |name: &str, text: &str| {
-        fs::write(folder.path().join(name), text).expect("a file can be written");
-    };
-    write("rubbish", "no certificate");
-    write("hollow", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
+    let folder = Files::new().with_new_certificates();
+    folder.write("rubbish", "no certificate");
+    folder.write("hollow", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
     let mut cluster = Cluster::start();
     // After a kill, the next start may say something of the log, too.
     assert!(cluster.terminate(3).success());
     let refused = |files: [&str; 3], words: &[&str]| {
-        let options = options_of(folder.path(), files);
+        let options = options_of(&folder, files);
         refuses_to_start(&mut bare(&cluster, 3, &as_strs(&options)), words);
     };
     let good = ["node-3.pem", "node-3-key.pem", "ca.pem"];
     for at in 0..3 {
         let mut files = good;
         files[at] = "nowhere";
-        let unread = format!("cannot read {}: ", path_in(folder.path(), "nowhere"));
+        let unread = format!("cannot read {}: ", folder.path("nowhere"));
         refused(files, &[&unread, "correct its path or its rights"]);
     }
     let [cert, key, ca] = good;
@@ -120,11 +87,10 @@ fn certificates_that_are_of_no_use_keep_it_from_starting() {
 /// A name that is not allowed in a certificate; on a folder of its own, for the log has a say in the name as well.
 #[test]
 fn the_name_of_the_cluster_has_to_fit_into_certificates() {
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
+    let folder = Files::new().with_new_certificates();
     let mut cluster = Cluster::start();
     cluster.kill(3);
-    let options = options(folder.path(), "3");
+    let options = options(&folder, "3");
     let mut command = bare(&cluster, 3, &as_strs(&options));
     command.args(["--cluster", "an orchard"]).arg("--data").arg(cluster.data(9));
     let remedy = "with TLS, use letters, digits, hyphens and dots";
@@ -134,13 +100,10 @@ fn the_name_of_the_cluster_has_to_fit_into_certificates() {
 /// All certificates are renewed under a new authority, one member at a time, without any interruption.
 #[test]
 fn certificates_are_read_again_at_sighup() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let (now, next) = (folder.path().join("now"), folder.path().join("next"));
-    issue(&now);
-    issue(&next);
+    let [now, next] = [(); 2].map(|()| Files::new().with_new_certificates());
     let mut cluster = Cluster::start_with(&as_strs(&options(&now, "{id}")));
     let copy = |name: &str| {
-        fs::copy(next.join(name), now.join(name)).expect("a file can be copied");
+        std::fs::copy(next.path(name), now.path(name)).expect("a file can be copied");
     };
     copy("ca.pem");
     (1..=3).for_each(|id| copy(&format!("node-{id}.pem")));
@@ -158,17 +121,15 @@ fn certificates_are_read_again_at_sighup() {
 /// Invalid new files are refused as at the start, and the member continues with the old ones.
 #[test]
 fn at_sighup_certificates_of_no_use_are_refused_and_the_old_ones_stay() {
-    let folder = TempDir::new().expect("a folder for the test");
-    issue(folder.path());
-    let mut cluster = Cluster::start_with(&as_strs(&options(folder.path(), "{id}")));
+    let folder = Files::new().with_new_certificates();
+    let mut cluster = Cluster::start_with(&as_strs(&options(&folder, "{id}")));
     cluster.kill(3);
-    let (certificate, key) = (path_in(folder.path(), "node-3.pem"), path_in(folder.path(), "node-3-key.pem"));
+    let (certificate, key) = (folder.path("node-3.pem"), folder.path("node-3-key.pem"));
     let mut command = cluster.command(3);
     command.args(["--client-tls-cert", &certificate, "--client-tls-key", &key, "--client-listen"]);
     command.arg(format!("127.0.0.1:{}", cluster.session_port(3)));
-    let mut process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
-    wait_for("the member to serve", || cluster.connect(3).ok());
-    fs::write(certificate, "no certificate").expect("a file can be written");
+    let mut process = cluster.start_piped(3, &mut command);
+    folder.write("node-3.pem", "no certificate");
     crate::processes::send_signal(process.id(), "-HUP");
     let errors = BufReader::new(process.stderr.take().expect("its errors are piped"));
     let mut lines = errors.lines().map_while(Result::ok);
