@@ -334,9 +334,7 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
         let calls = journal.lines().into_iter().filter(|line| line.text.contains("still refused"));
         calls.filter(|line| of(line, id)).count()
     };
-    while [1, 2].iter().any(|id| refusals(*id).is_empty() || calls(*id) < 3) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || calls(*id) < 3)).await;
     for id in [1, 2] {
         let (mut told, all) = (refusals(id), refusals(id).len());
         told.sort();

@@ -12,6 +12,7 @@ pub mod sum;
 pub mod watched;
 
 use std::path::Path;
+use std::time::Duration;
 
 use quorate::{Node, StateMachine};
 
@@ -24,5 +25,12 @@ pub fn root() -> &'static Path {
 pub async fn stop<S: StateMachine>(nodes: impl IntoIterator<Item = Node<S>>) {
     for node in nodes {
         node.shutdown().await;
+    }
+}
+
+/// Waits as long as this holds.
+pub async fn wait_while(holds: impl Fn() -> bool) {
+    while holds() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

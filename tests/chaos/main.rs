@@ -52,9 +52,7 @@ fn what_a_follower_cannot_forward_waits_for_the_way() {
     on_a_cluster(async |cluster, leader, follower| {
         cluster.wire(follower, leader).set(Fault::Reset);
         let is_cut_off = |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == Reach::Closed;
-        while !cluster.connections(follower).iter().any(is_cut_off) {
-            sleep(Duration::from_millis(20)).await;
-        }
+        tests::wait_while(|| !cluster.connections(follower).iter().any(is_cut_off)).await;
         sleep(Duration::from_millis(500)).await; // it hears heartbeats
         let heal = async {
             sleep(Duration::from_millis(500)).await;

@@ -174,11 +174,10 @@ pub(crate) async fn a_quiet_client_is_looked_after<E: Engine>() {
     stream.write_all(&hello("counters")).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), 0);
     #[cfg(target_os = "linux")]
-    tokio::time::timeout(Duration::from_secs(60), async {
-        while !tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap()) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
+    tokio::time::timeout(
+        Duration::from_secs(60),
+        tests::wait_while(|| !tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())),
+    )
     .await
     .expect("its connection is probed");
 }

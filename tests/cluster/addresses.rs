@@ -1,18 +1,13 @@
 //! Addresses that operators give for members, over TCP.
 
-use quorate::{Engine, Error, Membership, MemoryLog, Node, NodeId, Tcp};
+use quorate::{Engine, Error, Membership, MemoryLog, NodeId, Options, Tcp};
 
-use crate::ledger::{Ledger, number};
+use crate::ledger::{node_of, number};
 
 pub(crate) async fn an_address_that_leads_nowhere_is_refused<E: Engine>() {
     let nobody: [(u64, String); 0] = [];
     let listener = Tcp::listen("127.0.0.1:0").await.unwrap();
-    let node = Node::builder("ledger", 1, [1], Ledger::default())
-        .storage(MemoryLog::new())
-        .transport(listener.with_peers(1, nobody))
-        .engine::<E>()
-        .start()
-        .unwrap();
+    let node = node_of::<E>(&[1], 1, MemoryLog::new(), listener.with_peers(1, nobody), &Options::default());
     node.propose(number(1)).await.unwrap();
     let at = |address: &str| {
         let members = Membership::new([NodeId(1)], [], [NodeId(2)]).unwrap();

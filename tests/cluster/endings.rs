@@ -53,7 +53,7 @@ fn fused_with<E: Engine>(
 }
 
 /// The cause that the node reports once it has stopped.
-async fn end_of(node: &Node<Ledger>) -> Status {
+pub(crate) async fn end_of(node: &Node<Ledger>) -> Status {
     let mut status = node.watch();
     let ended = timeout(PATIENCE, status.wait_for(|status| status.stopped.is_some())).await;
     ended.expect("it says that it has stopped").unwrap().clone()
@@ -122,9 +122,7 @@ pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: E
         drop(node.propose(number(2)));
         end_of(&node).await;
         timeout(PATIENCE, node.shutdown()).await.unwrap();
-        while runs(&format!("apply-{id}")) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        tests::wait_while(|| runs(&format!("apply-{id}"))).await;
     }
     drop(log(dir.path()));
 }
@@ -292,11 +290,7 @@ pub(crate) async fn a_snapshot_without_receivers_is_closed<E: Engine>() {
     fuses[..2].iter().for_each(|fuse| fuse.light(Part::Bulk));
     network.heal();
     let open = || fuses.iter().map(|fuse| fuse.open.load(Ordering::SeqCst)).sum::<usize>();
-    let becomes = async |wanted: bool| {
-        while (open() > 0) != wanted {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
+    let becomes = |wanted: bool| tests::wait_while(move || (open() > 0) != wanted);
     timeout(PATIENCE, becomes(true)).await.expect("it is sent a snapshot");
     network.isolate(3);
     fuses[..2].iter().for_each(|fuse| fuse.lost.store(3, Ordering::SeqCst));

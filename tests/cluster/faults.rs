@@ -13,6 +13,7 @@ use quorate::{
 };
 use testkit::simulator::Image;
 
+use crate::endings::end_of;
 use crate::ledger::{FATAL, Ledger, SLOW, alone, in_memory, leader, member, number};
 
 pub(crate) async fn a_slow_state_machine_causes_no_election<E: Engine>() {
@@ -31,8 +32,7 @@ pub(crate) async fn a_panicking_state_machine_stops_its_node_with_the_cause<E: E
     let leader = leader(&nodes).await;
     let answer = leader.propose(number(FATAL)).await;
     assert!(matches!(answer, Err(Error::OutcomeUnknown { .. })), "{answer:?}");
-    let mut status = leader.watch();
-    let stopped = status.wait_for(|status| status.stopped.is_some()).await.unwrap().stopped.clone().unwrap();
+    let stopped = end_of(&leader).await.stopped.unwrap();
     assert!(stopped.contains("the state machine panicked"), "{stopped}");
     let after = leader.propose(number(1)).await.unwrap_err();
     assert!(after.to_string().contains("the state machine panicked"), "{after}");
@@ -104,52 +104,44 @@ impl SimpleLog for Fickle {
     }
 }
 
-fn fickle<E: Engine>() -> (Vec<Node<Ledger>>, Vec<Fickle>) {
-    let network = LocalNetwork::new();
-    let logs = [(); 3].map(|()| Fickle::default()).to_vec();
-    let start = |(id, log): (u64, &Fickle)| {
-        member::<E, _>(&network, id, Simple::new(log.clone()), &Options::default())
-    };
-    ((1..).zip(&logs).map(start).collect(), logs)
+/// The leader of three on such logs, its log, and the two others.
+async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
+    let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| Fickle::default()));
+    let log = |id: u64| logs[id as usize - 1].clone();
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &Options::default()));
+    let first = leader(&nodes).await;
+    let id = first.id().0;
+    (first, log(id), [id, id + 1].map(|at| nodes[at as usize % 3].clone()))
 }
 
 pub(crate) async fn a_failed_write_stops_the_node_and_the_others_go_on<E: Engine>() {
-    let (nodes, logs) = fickle::<E>();
-    let first = leader(&nodes).await;
-    let at = nodes.iter().position(|node| node.id() == first.id()).unwrap();
-    logs[at].mood.store(FAIL, Ordering::SeqCst);
+    let (first, log, [other, _third]) = fickle::<E>().await;
+    log.mood.store(FAIL, Ordering::SeqCst);
     let _ = first.propose(number(1)).await;
-    let mut status = first.watch();
-    let stopped = status.wait_for(|status| status.stopped.is_some()).await.unwrap().stopped.clone().unwrap();
+    let stopped = end_of(&first).await.stopped.unwrap();
     assert!(stopped.contains("the disk is broken"), "{stopped}");
-    let other = &nodes[(at + 1) % 3];
     // What was handed to the old leader may end unknown; what comes after is taken.
     while other.propose(number(2)).await.is_err() {}
     assert!(other.read(|ledger| ledger.0.contains(&2)).await.unwrap());
 }
 
 pub(crate) async fn a_node_runs_until_it_is_stopped_or_fails<E: Engine>() {
-    let (nodes, logs) = fickle::<E>();
-    let first = leader(&nodes).await;
-    let at = nodes.iter().position(|node| node.id() == first.id()).unwrap();
-    nodes[(at + 1) % 3].run_until(ready(())).await.unwrap();
-    assert!(nodes[(at + 1) % 3].status().stopped.is_some());
-    logs[at].mood.store(FAIL, Ordering::SeqCst);
+    let (first, log, [other, _third]) = fickle::<E>().await;
+    other.run_until(ready(())).await.unwrap();
+    assert!(other.status().stopped.is_some());
+    log.mood.store(FAIL, Ordering::SeqCst);
     drop(first.propose(number(1)));
     let failed = first.run_until(pending::<()>()).await.unwrap_err().to_string();
     assert!(failed.contains("the disk is broken"), "{failed}");
 }
 
 pub(crate) async fn a_leader_whose_disk_hangs_gives_way<E: Engine>() {
-    let (nodes, logs) = fickle::<E>();
-    let first = leader(&nodes).await;
-    let at = nodes.iter().position(|node| node.id() == first.id()).unwrap();
-    logs[at].mood.store(HANG, Ordering::SeqCst);
+    let (first, log, [other, _third]) = fickle::<E>().await;
+    log.mood.store(HANG, Ordering::SeqCst);
     // Two healthy disks are a quorum: the write is committed, though the leader's own disk never answers.
     drop(first.propose(number(1)));
     let mut status = first.watch();
     status.wait_for(|status| status.role != Role::Leader).await.unwrap();
-    let other = &nodes[(at + 1) % 3];
     while other.propose(number(2)).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

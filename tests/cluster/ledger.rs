@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::{
     ApplyContext, Engine, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog, Node, Options,
-    RecoveryMode, StateMachine, Tcp, snapshot_with_serde,
+    RecoveryMode, StateMachine, Tcp, Transport, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -75,9 +75,20 @@ pub(crate) fn member<E: Engine, L: LogStorage>(
     log: L,
     options: &Options,
 ) -> Node<Ledger> {
-    let node = Node::builder("ledger", id, [1, 2, 3], Ledger::default())
+    node_of::<E>(&[1, 2, 3], id, log, network.transport(id), options)
+}
+
+/// A node that is given these initial members.
+pub(crate) fn node_of<E: Engine>(
+    members: &[u64],
+    id: u64,
+    log: impl LogStorage,
+    transport: impl Transport,
+    options: &Options,
+) -> Node<Ledger> {
+    let node = Node::builder("ledger", id, members.to_vec(), Ledger::default())
         .storage(log)
-        .transport(network.transport(id))
+        .transport(transport)
         .engine::<E>()
         .options(options.clone())
         .start()
@@ -88,8 +99,7 @@ pub(crate) fn member<E: Engine, L: LogStorage>(
 
 /// A node that is a cluster by itself.
 pub(crate) fn alone<E: Engine>(log: impl LogStorage, options: &Options) -> Node<Ledger> {
-    let builder = Node::builder("ledger", 1, [1], Ledger::default()).options(options.clone());
-    builder.storage(log).transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap()
+    node_of::<E>(&[1], 1, log, LocalNetwork::new().transport(1), options)
 }
 
 /// Three nodes over TCP with files.
@@ -112,14 +122,9 @@ impl OnDisk {
 
     pub(crate) async fn restart<E: Engine>(&mut self, id: u64) {
         let listener = Tcp::listen(self.peers[id as usize - 1].1.as_str()).await.unwrap();
-        let node = Node::builder("ledger", id, [1, 2, 3], Ledger::default())
-            .storage(FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap())
-            .transport(listener.with_peers(id, self.peers.clone()))
-            .engine::<E>()
-            .options(self.options.clone())
-            .start()
-            .unwrap();
-        assert_eq!(node.status().engine, E::NAME);
+        let log = FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+        let node =
+            node_of::<E>(&[1, 2, 3], id, log, listener.with_peers(id, self.peers.clone()), &self.options);
         self.nodes[id as usize - 1] = Some(node);
     }
 

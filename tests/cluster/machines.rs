@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use quorate::{
     ApplyContext, CompactionPolicy, Engine, Error, Failure, FileLog, Index, LocalNetwork, MemoryLog, Node,
-    Options, SerdeSnapshot, SessionOp, StartError, StateMachine, Status,
+    Options, SerdeSnapshot, SessionOp, StartError, StateMachine, Status, snapshot_with_serde,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::ledger::SHORT_SEGMENTS;
 
@@ -150,15 +151,16 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
 }
 
 /// A sum; one of them cannot count.
+#[derive(Clone, Serialize, Deserialize)]
 struct Sum {
     sum: u64,
+    #[serde(skip)]
     mistakes_at: Option<u64>,
 }
 
 impl StateMachine for Sum {
     type Command = u64;
     type Response = u64;
-    type Snapshot = SerdeSnapshot<u64>;
 
     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
         self.sum += if self.mistakes_at == Some(add) { 1 } else { add };
@@ -169,14 +171,7 @@ impl StateMachine for Sum {
         Some(self.sum)
     }
 
-    fn snapshot(&self) -> SerdeSnapshot<u64> {
-        SerdeSnapshot(self.sum)
-    }
-
-    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        self.sum = SerdeSnapshot::read_from(from)?;
-        Ok(())
-    }
+    snapshot_with_serde!();
 }
 
 pub(crate) async fn a_replica_whose_state_differs_stops_and_names_the_entry<E: Engine>() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate::{
     Engine, Error, LocalNetwork, Membership, MemoryLog, Node, NodeId, Options, Role, Status, Timing,
 };
+use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 
 use crate::ledger::{Ledger, alone, member, number};
@@ -49,10 +50,6 @@ impl Members {
             node.shutdown().await;
         }
     }
-}
-
-fn voters(ids: &[u64]) -> Membership {
-    Membership::of_voters(ids.iter().copied().map(NodeId)).unwrap()
 }
 
 /// Writes numbers, one after the other, on whichever nodes it is given.
@@ -107,9 +104,7 @@ impl Load {
     /// Waits until something more was written.
     async fn goes_on(&self) {
         let before = self.written.load(Ordering::Relaxed);
-        while self.written.load(Ordering::Relaxed) < before + 10 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10).await;
     }
 
     async fn end(self) -> (Vec<u64>, Duration) {
@@ -138,9 +133,9 @@ pub(crate) async fn one_node_grows_to_five_and_back_under_load<E: Engine>() {
     let load = Load::on(vec![members.node(1)]);
     load.goes_on().await;
     for (asked, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
-        members.node(asked).change_membership(voters(ids)).await.unwrap();
+        members.node(asked).change_membership(voters(ids.to_vec())).await.unwrap();
         let now = members.node(1).members().await.unwrap();
-        assert_eq!(now.voters(), voters(ids).voters());
+        assert_eq!(now.voters(), voters(ids.to_vec()).voters());
         load.goes_on().await;
     }
     let (acknowledged, _) = load.end().await;
@@ -165,7 +160,7 @@ pub(crate) async fn all_three_nodes_are_replaced_one_by_one_under_load<E: Engine
     let (acknowledged, longest) = load.end().await;
     assert!(longest < Duration::from_secs(4), "never longer than two election timeouts: {longest:?}");
     let now = members.node(5).members().await.unwrap();
-    assert_eq!(now.voters(), voters(&[4, 5, 6]).voters());
+    assert_eq!(now.voters(), voters([4, 5, 6]).voters());
     holds_all(&members.node(6), &acknowledged).await;
 }
 
@@ -195,7 +190,7 @@ pub(crate) async fn the_leader_itself_is_removed_and_hands_over<E: Engine>() {
     let next = members.node(stays[0]).wait_for_leader().await.unwrap().0;
     assert!(stays.contains(&next), "{next}");
     let now = members.node(stays[1]).members().await.unwrap();
-    assert_eq!(now.voters(), voters(&stays).voters());
+    assert_eq!(now.voters(), voters(stays).voters());
 }
 
 pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
@@ -213,7 +208,7 @@ pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
     assert!(refused(node.force_membership(nobody).await).contains("without voters"));
     assert!(refused(node.force_remove(9).await).contains("no member"));
     assert!(refused(node.add_learner(1, "").await).contains("is a voter already"));
-    assert!(node.members().await.unwrap().has_same_members(&voters(&[1, 2, 3])));
+    assert!(node.members().await.unwrap().has_same_members(&voters([1, 2, 3])));
 }
 
 /// A node loses its disk and is started as before. It is refused, reports that, and does not disturb the others; then it is removed and

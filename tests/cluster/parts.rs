@@ -1,8 +1,8 @@
 //! Parts of a node that work until the test makes them fail: by a panic, or by blocking on the runtime.
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -33,7 +33,11 @@ pub(crate) enum Part {
     Engine,
     /// This one does not panic: pieces of snapshots go nowhere.
     Bulk,
+    /// Nor does this one: timers fire only for deadlines in the near future.
+    FarTimers,
 }
+
+const NEAR_FUTURE: Duration = Duration::from_millis(20);
 
 /// Shared by the parts of one node, and the test.
 #[derive(Clone, Default, Debug)]
@@ -45,6 +49,8 @@ pub(crate) struct Fuse {
     pub(crate) open: Arc<AtomicUsize>,
     /// A peer that the transport is to report as out of reach; 0 for none.
     pub(crate) lost: Arc<AtomicU64>,
+    /// The time at which the clock has stopped. Its timers fire no more.
+    pub(crate) stopped_at: Arc<OnceLock<Time>>,
 }
 
 impl Fuse {
@@ -57,8 +63,12 @@ impl Fuse {
         Self { needs_runtime: true, ..Self::default() }
     }
 
+    fn is_lit(&self, part: Part) -> bool {
+        self.part.load(Ordering::SeqCst) == part as u8
+    }
+
     fn reaches(&self, part: Part) {
-        assert!(self.part.load(Ordering::SeqCst) != part as u8, "{part:?} on purpose");
+        assert!(!self.is_lit(part), "{part:?} on purpose");
     }
 
     async fn reaches_snapshots(&self) {
@@ -174,7 +184,7 @@ impl<T: Transport> Transport for Fused<T> {
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         self.1.reaches(Part::Send);
-        let goes_nowhere = lane == Lane::Bulk && self.1.part.load(Ordering::SeqCst) == Part::Bulk as u8;
+        let goes_nowhere = lane == Lane::Bulk && self.1.is_lit(Part::Bulk);
         if goes_nowhere { Ok(()) } else { self.0.send(to, lane, frame) }
     }
 
@@ -194,7 +204,7 @@ impl<T: Transport> Transport for Fused<T> {
 impl Clock for Fused<SystemClock> {
     fn now(&self) -> Time {
         self.1.reaches(Part::Clock);
-        self.0.now()
+        self.1.stopped_at.get().copied().unwrap_or_else(|| self.0.now())
     }
 
     fn wall(&self) -> LogTime {
@@ -202,14 +212,16 @@ impl Clock for Fused<SystemClock> {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Fused(self.0.timer(), self.1.clone()))
+        Box::new(Fused((self.0.timer(), self.0), self.1.clone()))
     }
 }
 
-impl Timer for Fused<Box<dyn Timer>> {
+impl Timer for Fused<(Box<dyn Timer>, SystemClock)> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        self.1.reaches(Part::Timer);
-        self.0.poll_until(cx, deadline)
+        let Self((timer, clock), fuse) = self;
+        fuse.reaches(Part::Timer);
+        let is_far = fuse.is_lit(Part::FarTimers) && deadline > clock.now() + NEAR_FUTURE;
+        if is_far || fuse.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
     }
 }
 
@@ -277,34 +289,5 @@ impl<E: Engine> Engine for Fused<E> {
 
     fn check_cluster(members: &[&Self]) -> u64 {
         E::check_cluster(&members.iter().map(|member| &member.0).collect::<Vec<_>>())
-    }
-}
-
-/// A clock whose timers, once switched, fire only for deadlines in the near future.
-#[derive(Clone)]
-pub(crate) struct Shortsighted(pub(crate) SystemClock, pub(crate) Arc<AtomicBool>);
-
-const MOMENTS: Duration = Duration::from_millis(20);
-
-impl Clock for Shortsighted {
-    fn now(&self) -> Time {
-        self.0.now()
-    }
-
-    fn wall(&self) -> LogTime {
-        self.0.wall()
-    }
-
-    fn timer(&self) -> Box<dyn Timer> {
-        Box::new(ShortsightedTimer(self.0.timer(), self.clone()))
-    }
-}
-
-struct ShortsightedTimer(Box<dyn Timer>, Shortsighted);
-
-impl Timer for ShortsightedTimer {
-    fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        let is_far = self.1.1.load(Ordering::SeqCst) && deadline > self.1.now() + MOMENTS;
-        if is_far { Poll::Pending } else { self.0.poll_until(cx, deadline) }
     }
 }

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use quorate::{
     ApplyContext, CompactionPolicy, Engine, FileLog, Index, Lane, LocalNetwork, Node, NodeId, Options,
@@ -182,9 +181,7 @@ pub(crate) async fn a_restarted_receiver_resumes_where_it_was<E: Engine>() {
     cluster.cut.store(away, Ordering::SeqCst);
     cluster.pieces_max[sender as usize - 1].store(PIECES, Ordering::SeqCst);
     cluster.start_node::<E>(away);
-    while cluster.sent(sender) <= PIECES {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    tests::wait_while(|| cluster.sent(sender) <= PIECES).await;
     if let Some(node) = cluster.nodes[away as usize - 1].take() {
         node.shutdown().await;
     }

@@ -1,10 +1,8 @@
 //! Nodes over TCP with files that stop and come back.
 
-use std::time::Duration;
+use quorate::{CompactionPolicy, Engine, Error, FileLog, Index, LocalNetwork, LogStorage, Options};
 
-use quorate::{CompactionPolicy, Engine, Error, FileLog, Index, LocalNetwork, LogStorage, Node, Options};
-
-use crate::ledger::{Ledger, OnDisk, number};
+use crate::ledger::{OnDisk, node_of, number};
 
 pub(crate) async fn a_node_that_was_away_catches_up<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(Options::default()).await;
@@ -35,14 +33,10 @@ pub(crate) async fn a_node_that_was_away_too_long_gets_a_snapshot<E: Engine>() {
         cluster.node(leader).propose((count, vec![7; 3000])).await.unwrap();
     }
     let covered = |id| cluster.node(id).status().snapshot.0;
-    while (1..=3).filter(|id| *id != away).any(|id| covered(id) < 300) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    tests::wait_while(|| (1..=3).filter(|id| *id != away).any(|id| covered(id) < 300)).await;
     cluster.restart::<E>(away).await;
     assert_eq!(cluster.node(away).read(|ledger| ledger.0.len()).await, Ok(401));
-    while cluster.node(away).status().snapshot.0 < 300 {
-        tokio::time::sleep(Duration::from_millis(5)).await; // the status follows a moment later
-    }
+    tests::wait_while(|| cluster.node(away).status().snapshot.0 < 300).await; // the status follows a moment later
     cluster.node(away).propose(number(401)).await.unwrap();
     // What came as a snapshot is there after a restart too.
     cluster.restart_all::<E>().await;
@@ -55,9 +49,7 @@ pub(crate) async fn the_log_is_trimmed_behind_snapshots<E: Engine>() {
     for count in 0..400 {
         cluster.node(1).propose((count, vec![7; 1000])).await.unwrap();
     }
-    while cluster.node(1).status().snapshot.0 < 300 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    tests::wait_while(|| cluster.node(1).status().snapshot.0 < 300).await;
     cluster.stop_all().await;
     // What a new start has to read is what came after the last snapshots, not the whole history.
     let folder = cluster.dir.path().join("1");
@@ -109,17 +101,13 @@ fn identity<E: Engine>(node: u64) -> quorate::Identity {
 pub(crate) async fn other_members_than_the_log_says_are_reported<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let start = |members: &[u64]| {
-        Node::builder("ledger", 1, members.iter().copied(), Ledger::default())
-            .storage(FileLog::open(dir.path().join("1")).unwrap())
-            .transport(LocalNetwork::new().transport(1))
-            .engine::<E>()
-            .start()
-            .unwrap()
+        let log = FileLog::open(dir.path().join("1")).unwrap();
+        node_of::<E>(members, 1, log, LocalNetwork::new().transport(1), &Options::default())
     };
     let node = start(&[1]);
     node.propose(number(1)).await.unwrap();
     node.shutdown().await;
-    let node: Node<Ledger> = start(&[1, 2, 3]);
+    let node = start(&[1, 2, 3]);
     assert_eq!(node.propose(number(2)).await, Ok(2), "what the log says counts");
     let notes = node.status().notes;
     assert!(notes.iter().any(|note| note.contains("differ from those in the log (1)")), "{notes:?}");

@@ -1,27 +1,25 @@
 //! What a node shows of itself, and when.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate::{Engine, LocalNetwork, MemoryLog, Node, Options, Status, SystemClock};
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number};
-use crate::parts::Shortsighted;
+use crate::parts::{Fuse, Fused, Part};
 
 /// Longer than anything here takes, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Also if nothing comes after it: no heartbeat, and no other deadline that is further away.
 pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
-    let clock = Shortsighted(SystemClock::new(), Arc::default());
+    let clock = Fused(SystemClock::new(), Fuse::default());
     let builder = Node::builder("ledger", 1, [1], Ledger::default()).clock(clock.clone());
     let transport = LocalNetwork::new().transport(1);
     let node: Node<Ledger> =
         builder.storage(MemoryLog::new()).transport(transport).engine::<E>().start().unwrap();
     node.propose(number(1)).await.unwrap();
-    clock.1.store(true, Ordering::SeqCst);
+    clock.1.light(Part::FarTimers);
     for _ in 0..50 {
         let (last, _) = node.propose_indexed(number(1)).await.unwrap();
         let mut status = node.watch();

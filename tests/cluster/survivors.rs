@@ -129,9 +129,7 @@ pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E:
     let refused = |node: &Node<Ledger>| {
         node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
     };
-    while !back.iter().any(refused) {
-        tokio::time::sleep(Duration::from_millis(20)).await; // the status follows a moment later
-    }
+    tests::wait_while(|| !back.iter().any(refused)).await; // the status follows a moment later
     assert_eq!(one.read(|ledger| ledger.0.clone()).await, Ok((0..40).collect()));
     one.shutdown().await;
 }

@@ -1,18 +1,17 @@
 //! Writes: taken by every node, answered in every case, in order.
 
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{join_all, select_all, try_join_all};
 use quorate::{
-    Clock, Engine, Error, Index, LocalNetwork, LogTime, MemoryLog, Node, Options, ReadLevel, SessionOp,
-    SystemClock, Tcp, TcpListener, TcpOptions, Time, Timer,
+    Clock, Engine, Error, Index, LocalNetwork, MemoryLog, Node, Options, ReadLevel, SessionOp, SystemClock,
+    Tcp, TcpListener, TcpOptions,
 };
 
 use crate::ledger::{Ledger, in_memory, leader, member, number};
+use crate::parts::{Fuse, Fused};
 
 /// What one member may make, the others take, whatever they may make themselves.
 pub(crate) async fn a_member_with_short_frames_takes_the_long_commands_of_others<E: Engine>() {
@@ -216,41 +215,15 @@ pub(crate) async fn a_request_that_waits_for_room_fails_when_the_runtime_stops<E
     }
 }
 
-/// A clock that can be stopped, and then rings no more.
-#[derive(Clone)]
-struct Stopwatch(SystemClock, Arc<OnceLock<Time>>);
-
-struct StoppableTimer(Box<dyn Timer>, Arc<OnceLock<Time>>);
-
-impl Clock for Stopwatch {
-    fn now(&self) -> Time {
-        self.1.get().copied().unwrap_or_else(|| self.0.now())
-    }
-
-    fn wall(&self) -> LogTime {
-        self.0.wall()
-    }
-
-    fn timer(&self) -> Box<dyn Timer> {
-        Box::new(StoppableTimer(self.0.timer(), self.1.clone()))
-    }
-}
-
-impl Timer for StoppableTimer {
-    fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        if self.1.get().is_some() { Poll::Pending } else { self.0.poll_until(cx, deadline) }
-    }
-}
-
 pub(crate) async fn a_write_that_none_follows_reaches_every_node_without_a_heartbeat<E: Engine>() {
-    let (network, clock) = (LocalNetwork::new(), Stopwatch(SystemClock::new(), Arc::default()));
+    let (network, clock) = (LocalNetwork::new(), Fused(SystemClock::new(), Fuse::default()));
     let nodes = [1, 2, 3].map(|id| {
         let builder = Node::builder("standstill", id, [1, 2, 3], Ledger::default());
         let builder = builder.storage(MemoryLog::new()).transport(network.transport(id)).clock(clock.clone());
         builder.engine::<E>().start().unwrap()
     });
     let leader = leader(&nodes).await;
-    clock.1.set(clock.now()).unwrap();
+    clock.1.stopped_at.set(clock.now()).unwrap();
     for _ in 0..100 {
         let (index, count) = leader.propose_indexed(number(7)).await.unwrap();
         for node in &nodes {

@@ -9,7 +9,7 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize, Serializer};
 use tests::stop;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::{BRISK, Members, SHORT_SEGMENTS, add, first};
 
@@ -131,11 +131,7 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     };
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
     let kept = dir.path().join("3/snapshots/0000000000000000.snap");
-    let founded = async {
-        while !kept.exists() && three.status().commit == Index::ZERO {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
+    let founded = tests::wait_while(|| !kept.exists() && three.status().commit == Index::ZERO);
     timeout(Duration::from_secs(60), founded).await.expect("the state is written down");
     three.shutdown().await;
     let three = start(3, &[]);
