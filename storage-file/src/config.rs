@@ -25,7 +25,7 @@ options! {
         inline: bool = [false] in [any],
         /// What the operator confirms after a log was refused.
         confirmed: RecoveryMode = [RecoveryMode::Strict] in [any],
-        /// The file system may renumber its files at each mount, as FAT, exFAT and some network shares do. So a copy of the log cannot be
+        /// The file system may renumber its files at any time, as FAT, exFAT and some network shares do. So a copy of the log cannot be
         /// detected and is not refused: make sure yourself that no older copy is ever used.
         files_renumbered: bool = [false] in [any],
     }

@@ -69,7 +69,7 @@ const COPY: &str = "it was copied or moved, or brought back from a copy: use the
 const SNAPSHOT: &str = "it was moved there, or a snapshot of its file system was brought back, which lacks what the node has \
                         promised since: use the original, or, if this is the newest state there is and the original will \
                         never be used again, open it with `RecoveryMode::AcceptMoved`";
-const RENUMBERED: &str = "this kind of file system may give its files other numbers each time it is mounted, so it is \
+const RENUMBERED: &str = "this kind of file system may give its files other numbers at any time, so it is \
                           unknown whether the log was brought back from a copy: keep it on another (SMB: mount it with \
                           `serverino`), or open it with `FileLogConfig::files_renumbered`, and see to it yourself \
                           that no older copy is ever used";

@@ -59,12 +59,12 @@ pub trait Folder: Send + Sync + 'static {
 pub struct Volume {
     /// Its id, if it changes when a snapshot takes the place of the original, as with btrfs and ZFS.
     pub number: Option<u64>,
-    /// Whether files may get other [numbers](Folder::file_number) at each mount.
+    /// Whether files may get other [numbers](Folder::file_number) at any time.
     pub renumbers: bool,
 }
 
 impl Volume {
-    /// A file system whose files may get other numbers at each mount, such as FAT or SMB.
+    /// A file system whose files may get other numbers whenever Linux reads them anew, such as FAT or SMB.
     pub const fn renumbering() -> Self {
         Self { number: None, renumbers: true }
     }
@@ -161,7 +161,7 @@ fn or_plainly(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) ->
     }
 }
 
-/// Linux's numbers of file systems (`man 2 statfs`) whose files may get other numbers at each mount.
+/// Linux's numbers of file systems (`man 2 statfs`) whose files may get other numbers whenever Linux reads them anew.
 #[cfg(target_os = "linux")]
 const RENUMBERING: [u32; 7] = [
     0x4d44,      // FAT

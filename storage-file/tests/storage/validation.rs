@@ -256,7 +256,7 @@ fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
     let config = FileLogConfig::from(INLINE);
     let refused = attach(config).unwrap_err().to_string();
     let is_told =
-        ["each time it is mounted", "`FileLogConfig::files_renumbered`"].map(|it| refused.contains(it));
+        ["other numbers at any time", "`FileLogConfig::files_renumbered`"].map(|it| refused.contains(it));
     assert_eq!(is_told, [true; 2], "{refused}");
     attach(config.files_renumbered(true)).unwrap();
 }
