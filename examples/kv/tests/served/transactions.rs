@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::differential::{Original, Wire, encode, words};
 use crate::processes::{Cluster, MEMBERS, command};
 
-/// Each line is said by the first or the second of two connections. At `0` both are idle, for so long that a lock ends.
+/// Each line is said by the first or the second of two connections. At `0` both are idle for so many milliseconds, and a lock ends. The
+/// lock that is watched before it ends lasts long, because a busy machine may delay the `WATCH`.
 const SCRIPT: &str = "
 1 EXEC
 1 DISCARD
@@ -109,14 +110,14 @@ const SCRIPT: &str = "
 1 EXISTS k
 1 EXEC
 2 SET lock theirs PX 100
-0 0
+0 200
 1 WATCH lock
 1 MULTI
 1 SET lock mine
 1 EXEC
-2 SET lock theirs PX 100
+2 SET lock theirs PX 5000
 1 WATCH lock
-0 0
+0 5100
 1 MULTI
 1 SET lock mine
 1 EXEC
@@ -140,16 +141,16 @@ fn each_is_answered_as_redis_answers_it() {
     let cluster = Cluster::start();
     let mut redis = [(); 2].map(|()| Wire::connect(original.port));
     let mut ours = [1, 2].map(|id| Wire::connect(cluster.client_port(id)));
-    for line in SCRIPT.lines().filter(|line| !line.is_empty()) {
+    for (number, line) in SCRIPT.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
         let (by, line) = line.split_once(' ').expect("a connection and its command");
         if by == "0" {
-            sleep(Duration::from_millis(200));
+            sleep(Duration::from_millis(line.parse().expect("milliseconds")));
             continue;
         }
         let by = usize::from(by == "2");
         let bytes = encode(&words(line));
         let (ours, redis) = (ours[by].ask(&bytes), redis[by].ask(&bytes));
-        assert_eq!(ours, redis, "{line}");
+        assert_eq!(ours, redis, "line {number}: {line}");
     }
     // All at once: what is queued behind a watch waits for it.
     let pipelined = ["SET a 1", "WATCH a", "GET a", "MULTI", "INCR a", "PING", "EXEC", "GET a"];
