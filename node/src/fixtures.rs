@@ -21,12 +21,12 @@ impl StateMachine for Idle {
 
 /// The identity of node 1.
 pub(crate) fn identity() -> Identity {
-    let (cluster, engine) = (ClusterName::new("x").unwrap(), EngineName("x"));
+    let (cluster, engine) = (ClusterName::new("x").expect("a valid name"), EngineName("x"));
     Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
 }
 
 pub(crate) fn voters(ids: &[u64]) -> Membership {
-    Membership::of_voters(ids.iter().copied().map(NodeId)).unwrap()
+    Membership::of_voters(ids.iter().copied().map(NodeId)).expect("distinct voters")
 }
 
 /// An entry that counts as one command, whatever its body is.
