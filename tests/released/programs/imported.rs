@@ -53,8 +53,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (folder, mut nodes) = (tempfile::tempdir()?, Vec::new());
     for (id, listener) in (1..).zip(listeners) {
         let log = || FileLog::open(folder.path().join(format!("{id}")));
-        let to = (NodeId(id), log()?);
-        let counter = restore_backup::<Raft, _>("elsewhere", &*backup, &new, to, Counter::default()).await?;
+        let (from, to) = (io::Cursor::new(backup.clone()), (NodeId(id), log()?));
+        let counter = restore_backup::<Raft, _>("elsewhere", from, &new, to, Counter::default()).await?;
         let [own, key] = ["pem", "key"].map(|ending| file(format!("node-{}.{ending}", id + 2)));
         let tls = Tls::from_files(own, key, file("authority.pem".to_owned()))?.naming_hosts();
         let tcp = listener.with_peers(id, peers.to_vec()).with_tls(&tls).with_resolver(Loopback);
