@@ -106,7 +106,14 @@ macro_rules! cluster_of_openraft {
                 all[&1].wait(None).metrics(|metrics| metrics.current_leader.is_some(), "a leader").await?;
                 let leader = all[&1].current_leader().await.ok_or("there is a leader")?;
                 let nodes = Self { leader: all[&leader].clone(), all: Arc::new(all) };
-                nodes.write(Bytes::from_static(b"first")).await?;
+                // On several threads, version 0.10 names its leader before that one takes writes.
+                let deadline = std::time::Instant::now() + CATCH_UP_MAX;
+                while let Err(error) = nodes.write(Bytes::from_static(b"first")).await {
+                    if std::time::Instant::now() > deadline {
+                        return Err(error);
+                    }
+                    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+                }
                 Ok(nodes)
             }
 
