@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the section "Newest run" of docs/performance.md: runs every benchmark that it needs, ours and those beside others. Takes
-# some six minutes once all is built, and wants a machine that does nothing else. `goals.sh --folder DIR` keeps what each
+# some twelve minutes once all is built, and wants a machine that does nothing else. `goals.sh --folder DIR` keeps what each
 # benchmark printed; `goals.sh --read DIR` prints the section from what an earlier run kept there.
 set -euo pipefail
 cd "$(dirname "$0")"
