@@ -89,6 +89,8 @@ pub(crate) struct Timekeeper {
     /// Whether the voters not heard yet can change nothing.
     has_heard_enough: bool,
     corrected: Time,
+    /// A report has come that sets log time anew.
+    has_news: bool,
     /// The newest time in the log. Log time never falls behind it.
     newest: LogTime,
 }
@@ -119,6 +121,7 @@ impl Timekeeper {
             Some((before, wall)) => before.when(wall).max(asked).min(now),
             None => now,
         };
+        self.has_news |= !self.is_settled(now);
         let offset = |shown| Offset::of(shown, then);
         self.others
             .insert(from, ClockOffsets { wall: reading.wall.map(offset), log: reading.log.map(offset) });
@@ -142,11 +145,15 @@ impl Timekeeper {
         patience: Duration,
     ) {
         self.node = node;
-        let passed = now.since(self.corrected);
-        if self.log.is_some() && passed < STEP && self.is_settled(now) {
-            return;
+        if self.log.is_none() || now >= self.corrected + STEP || self.has_news {
+            self.correct((now, wall), members, patience);
         }
-        self.corrected = now;
+    }
+
+    #[cold]
+    fn correct(&mut self, (now, wall): (Time, LogTime), members: &Membership, patience: Duration) {
+        let passed = now.since(self.corrected);
+        (self.corrected, self.has_news) = (now, false);
         self.wall = Offset::of(wall, now);
         self.others.retain(|node, _| members.contains(*node));
         let (middle, is_majority) = self.middle_wall(now, members);

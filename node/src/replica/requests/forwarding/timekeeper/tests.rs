@@ -99,6 +99,22 @@ fn what_another_tells_a_moment_later_still_counts() {
     }
 }
 
+/// A node advances log time several times for each write.
+#[test]
+fn before_log_time_settles_clocks_are_compared_only_after_a_report_or_a_step() {
+    let mut world = World::new(3, 0);
+    world.hear(2, Some(HOUR), None);
+    world.pass(STEP);
+    world.own = -HOUR;
+    world.pass(STEP / 4);
+    assert_eq!(world.ahead(), Some(0));
+    world.pass(STEP);
+    assert_eq!(world.ahead(), Some(-HOUR));
+    world.hear(3, Some(0), None);
+    world.pass(Duration::ZERO);
+    assert_eq!(world.ahead(), Some(0));
+}
+
 /// This process was paused, or the others were: it cannot know when in between they answered.
 #[test]
 fn an_answer_that_took_long_puts_no_clock_in_the_wrong() {
