@@ -22,6 +22,7 @@ mod restarts;
 mod room;
 mod sessions;
 mod status;
+mod submission;
 mod survivors;
 mod writes;
 
@@ -106,6 +107,9 @@ macro_rules! all_chapters {
             placement {
                 a_quick_state_machine_runs_on_the_task_until_a_command_is_slow,
                 a_state_machine_stays_on_its_thread_if_that_is_set,
+            }
+            submission {
+                entries_are_sent_before_the_thread_of_the_log_is_woken needs Leader,
             }
             status {
                 the_last_change_shows_at_once,

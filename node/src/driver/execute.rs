@@ -6,6 +6,21 @@ use crate::driver::Driver;
 use crate::driver::snapshot_io::ChunkOrder;
 use crate::replica::Action;
 
+/// When the log gets its next batch.
+///
+/// A leader's entries have further to go than its own write: to a follower, to that one's disk, and back. The thread of a log, once woken,
+/// may take the processor from the tasks that send them. So a batch that comes with frames waits for one turn of the runtime.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Submission {
+    /// The last batch was durable at once, or this one has waited.
+    #[default]
+    AtOnce,
+    /// The log works beside this task.
+    BehindFrames,
+    /// A batch waits for the next turn.
+    Postponed,
+}
+
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Carries out the replica's outputs. Returns whether the replica has learned anything meanwhile, from which more may follow.
     pub(crate) fn carry_out(&mut self, now: &mut Time) -> bool {
@@ -25,7 +40,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Gives the log the next batch. Returns whether that is durable already, as it is in memory.
     fn write(&mut self, now: &mut Time) -> bool {
-        let Some((seq, batch)) = self.replica.outputs().write.take() else { return false };
+        if self.replica.work().write.is_none() || self.postpones() {
+            return false;
+        }
+        let Some((seq, batch)) = self.replica.work().write.take() else { return false };
         self.meter.write_began(seq, *now);
         if let Err(error) = self.log.submit(seq, batch) {
             self.replica.stop(format!("the log could not be written: {error}"));
@@ -39,13 +57,24 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // The write may have taken long: what follows happens now.
             *now = self.clock.now();
         }
-        self.take_durable(*now)
+        let has_news = self.take_durable(*now);
+        self.submission =
+            if self.replica.is_writing() { Submission::BehindFrames } else { Submission::AtOnce };
+        has_news
+    }
+
+    /// Whether the next batch waits for the next turn.
+    fn postpones(&mut self) -> bool {
+        if self.submission == Submission::BehindFrames && !self.replica.outputs().frames.is_empty() {
+            self.submission = Submission::Postponed;
+        }
+        self.submission == Submission::Postponed && self.replica.stopped().is_none()
     }
 
     /// Gives the state machine its work. Returns whether anything is done already.
     fn apply(&mut self, now: Time) -> bool {
         let feedback = &mut self.inputs.feedback;
-        let (out, mut is_there) = (self.replica.outputs(), self.worker.resume(feedback));
+        let (out, mut is_there) = (self.replica.work(), self.worker.resume(feedback));
         if !out.apply.is_empty() {
             is_there &= self.worker.apply(&mut out.apply, feedback);
         }

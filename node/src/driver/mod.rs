@@ -6,7 +6,7 @@
 
 mod addresses;
 mod ending;
-mod execute;
+pub(crate) mod execute;
 pub(crate) mod inputs;
 pub(crate) mod readiness;
 pub(crate) mod snapshot_io;
@@ -14,6 +14,7 @@ pub(crate) mod status_publisher;
 pub(crate) mod timer;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,10 +23,11 @@ use consensus_api::{
     Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
 };
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, yield_now};
 
 use crate::applier::worker::Feedback;
 use crate::applier::worker_port::WorkerPort;
+use crate::driver::execute::Submission;
 use crate::driver::inputs::Inputs;
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
@@ -58,6 +60,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
     pub(crate) grace: Duration,
+    pub(crate) submission: Submission,
     /// Frames on their way out.
     pub(crate) frames: Vec<OutgoingFrame>,
 }
@@ -81,6 +84,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         if self.log.room() != Room::Ample {
             // A log without a thread of its own looks for room when it is polled.
             self.inputs.expect_log();
+        }
+        if self.submission == Submission::Postponed {
+            self.submission = Submission::AtOnce;
         }
         let mut again = true;
         for _ in 0..ROUNDS_MAX {
@@ -113,6 +119,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.meter.touch(now);
             self.chunk_orders.close(now, |to| self.replica.is_sending_snapshot(to));
             again |= self.timer.poll(self.replica.deadline().min(self.publisher.due()));
+            if self.submission == Submission::Postponed {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
         }
         self.yield_once(cx);
         Poll::Pending
@@ -120,9 +130,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Yields once. Clients just answered often propose again at once, and that append carries the commit index. If none comes, the next
     /// poll sends it alone.
-    fn yield_once(&mut self, cx: &Context<'_>) {
+    fn yield_once(&mut self, cx: &mut Context<'_>) {
         self.replica.defer_commit_notice(false);
-        cx.waker().wake_by_ref();
+        if self.submission == Submission::BehindFrames {
+            // Beside a write to a disk, it costs little to let the runtime send the answers and look at its sockets first.
+            let _pending = pin!(yield_now()).poll(cx);
+        } else {
+            cx.waker().wake_by_ref();
+        }
     }
 
     /// Lets the replica advance, carries out its outputs, and reports their immediate consequences, such as a write that is durable

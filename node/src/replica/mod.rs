@@ -177,11 +177,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// The actions for the driver, which empties them.
+    #[inline]
     pub fn outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.frames, &mut self.out.frames);
         hand_on(&mut self.cx.actions, &mut self.out.actions);
         hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
         hand_on(&mut self.requests.reads.failed, &mut self.out.failed_reads);
+        &mut self.out
+    }
+
+    /// Like [`outputs`](Self::outputs), for the next write and the work of the state machine, which need not be collected first.
+    pub(crate) const fn work(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 

@@ -15,6 +15,7 @@ use crate::applier::placement::Placement;
 use crate::applier::worker::Worker;
 use crate::applier::worker_port::WorkerPort;
 use crate::driver::Driver;
+use crate::driver::execute::Submission;
 use crate::driver::inputs::Inputs;
 use crate::driver::snapshot_io::Chunks;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
@@ -91,6 +92,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             ticket: 0,
             stopping: None,
             grace: options.request_deadline / 2,
+            submission: Submission::default(),
             frames: Vec::new(),
             replica,
         };
