@@ -1,7 +1,8 @@
 //! [`LocalNetwork`]: frames between nodes of one process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport, TransportError};
@@ -29,11 +30,9 @@ impl LocalNetwork {
     pub fn transport(&self, node: impl Into<NodeId>) -> LocalTransport {
         LocalTransport {
             node: node.into(),
-            us: None,
             network: self.clone(),
             inbox: Arc::default(),
             peers: BTreeMap::new(),
-            refused: BTreeSet::new(),
         }
     }
 
@@ -41,13 +40,13 @@ impl LocalNetwork {
     /// [`heal`](Self::heal). For tests.
     pub fn isolate(&self, node: impl Into<NodeId>) {
         if let Some(mailbox) = lock(&self.mailboxes).get(&node.into()) {
-            lock(&mailbox.0).isolated = true;
+            mailbox.is_isolated.store(true, SeqCst);
         }
     }
 
     /// Ends every isolation.
     pub fn heal(&self) {
-        lock(&self.mailboxes).values().for_each(|mailbox| lock(&mailbox.0).isolated = false);
+        lock(&self.mailboxes).values().for_each(|mailbox| mailbox.is_isolated.store(false, SeqCst));
     }
 }
 
@@ -55,26 +54,35 @@ impl LocalNetwork {
 #[derive(Debug)]
 pub struct LocalTransport {
     node: NodeId,
-    us: Option<Identity>,
     network: LocalNetwork,
     inbox: Arc<Mailbox>,
-    /// Mailboxes looked up before; a closed one is looked up again.
-    peers: BTreeMap<NodeId, Arc<Mailbox>>,
-    /// Peers that refused this node, and whose refusal was reported.
-    refused: BTreeSet<NodeId>,
+    /// Those looked up before; one with a closed mailbox is looked up again.
+    peers: BTreeMap<NodeId, Peer>,
 }
 
+#[derive(Debug)]
+struct Peer {
+    mailbox: Arc<Mailbox>,
+    /// Set if it refuses this node's frames. The reason is taken out when it is reported.
+    refusal: Option<Unreported>,
+}
+
+type Unreported = Option<String>;
+
+/// A sender locks only the receiver's mail, and that once for each frame.
 #[derive(Debug, Default)]
-struct Mailbox(Mutex<Mail>);
+struct Mailbox {
+    owner: OnceLock<Identity>,
+    is_closed: AtomicBool,
+    is_isolated: AtomicBool,
+    mail: Mutex<Mail>,
+}
 
 #[derive(Debug, Default)]
 struct Mail {
     lanes: [LaneMail; 3],
     /// Refusals that are yet to be reported.
     refusals: VecDeque<(NodeId, String)>,
-    owner: Option<Identity>,
-    closed: bool,
-    isolated: bool,
     waker: Option<Waker>,
 }
 
@@ -131,22 +139,14 @@ fn refusal(us: &Identity, peer: &Identity) -> Option<String> {
 }
 
 impl LocalTransport {
-    fn peer(&mut self, node: NodeId) -> Option<&Arc<Mailbox>> {
-        let known = self.peers.get(&node).is_some_and(|mailbox| !lock(&mailbox.0).closed);
-        if !known {
-            let found = lock(&self.network.mailboxes).get(&node).cloned()?;
-            self.peers.insert(node, found);
-        }
-        self.peers.get(&node)
-    }
-
-    /// Reports to this node that a peer refuses its frames: once, until that peer accepts one.
-    fn tell_refusal(&mut self, peer: NodeId, reason: String) {
-        if self.refused.insert(peer) {
-            let mut mail = lock(&self.inbox.0);
-            mail.refusals.push_back((peer, reason));
-            mail.wake();
-        }
+    /// Finds the newest mailbox of that node. One that is closed refuses nothing.
+    #[cold]
+    fn look_up(&mut self, node: NodeId) {
+        let found = lock(&self.network.mailboxes).get(&node).cloned();
+        let (Some(mailbox), Some(us)) = (found, self.inbox.owner.get()) else { return };
+        let owner = mailbox.owner.get().filter(|_| !mailbox.is_closed.load(SeqCst));
+        let refusal = owner.and_then(|owner| refusal(us, owner)).map(Some);
+        self.peers.insert(node, Peer { mailbox, refusal });
     }
 }
 
@@ -156,14 +156,10 @@ impl Transport for LocalTransport {
             let problem = format!("this transport was made for node {}, not {}", self.node, identity.node);
             return Err(TransportError(problem));
         }
-        self.us = Some(identity.clone());
-        lock(&self.inbox.0).owner = Some(identity.clone());
+        self.inbox.owner.get_or_init(|| identity.clone());
         if let Some(old) = lock(&self.network.mailboxes).insert(self.node, self.inbox.clone()) {
-            let mut old = lock(&old.0);
-            old.closed = true;
-            let isolated = old.isolated;
-            drop(old);
-            lock(&self.inbox.0).isolated = isolated;
+            old.is_closed.store(true, SeqCst);
+            self.inbox.is_isolated.store(old.is_isolated.load(SeqCst), SeqCst);
         }
         Ok(())
     }
@@ -172,28 +168,31 @@ impl Transport for LocalTransport {
         if frame.len() > FRAME_BYTES_MAX {
             return Err(SendError::TooLarge);
         }
-        let from = self.node;
-        let isolated = lock(&self.inbox.0).isolated;
-        let mailbox = self.peer(to).cloned();
-        let (Some(mailbox), Some(us)) = (mailbox, &self.us) else { return Err(SendError::UnknownPeer) };
-        let mut mail = lock(&mailbox.0);
-        let reached = !(isolated || mail.isolated || mail.closed);
-        let Some(owner) = mail.owner.as_ref().filter(|_| reached) else { return Ok(()) };
-        if let Some(reason) = refusal(us, owner) {
-            // Never two locks at once: the other node may be sending to this one.
-            drop(mail);
-            self.tell_refusal(to, reason);
+        if self.peers.get(&to).is_none_or(|peer| peer.mailbox.is_closed.load(SeqCst)) {
+            self.look_up(to);
+        }
+        let Peer { mailbox, refusal } = self.peers.get_mut(&to).ok_or(SendError::UnknownPeer)?;
+        if self.inbox.is_isolated.load(SeqCst) || mailbox.is_isolated.load(SeqCst) {
             return Ok(());
         }
-        mail.lanes[lane as usize].push(from, frame)?;
-        mail.wake();
-        drop(mail);
-        self.refused.remove(&to);
+        if let Some(unreported) = refusal {
+            if let Some(reason) = unreported.take() {
+                let mut mail = lock(&self.inbox.mail);
+                mail.refusals.push_back((to, reason));
+                mail.wake();
+            }
+            return Ok(());
+        }
+        let mut mail = lock(&mailbox.mail);
+        if !mailbox.is_closed.load(SeqCst) {
+            mail.lanes[lane as usize].push(self.node, frame)?;
+            mail.wake();
+        }
         Ok(())
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
-        let mut mail = lock(&self.inbox.0);
+        let mut mail = lock(&self.inbox.mail);
         let Some(next) = mail.next() else {
             mail.waker = Some(cx.waker().clone());
             return Poll::Pending;
@@ -208,9 +207,8 @@ impl Transport for LocalTransport {
 
 impl Drop for LocalTransport {
     fn drop(&mut self) {
-        let mut mail = lock(&self.inbox.0);
-        mail.closed = true;
-        mail.lanes = Default::default();
+        self.inbox.is_closed.store(true, SeqCst);
+        lock(&self.inbox.mail).lanes = Default::default();
     }
 }
 

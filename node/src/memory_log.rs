@@ -1,6 +1,6 @@
 //! [`MemoryLog`]: a log in memory, for tests, examples and clusters in one process.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -27,7 +27,8 @@ pub struct MemoryLog {
 struct Contents {
     store: Option<StoreId>,
     outline: LogSummary,
-    entries: BTreeMap<Index, Entry>,
+    /// In the order of their indexes. There may be holes.
+    entries: VecDeque<Entry>,
     snapshot: Option<Arc<MemorySnapshot>>,
 }
 
@@ -88,13 +89,25 @@ impl Contents {
     fn apply(&mut self, op: Op) {
         self.outline.replay(&op);
         match op {
-            Op::Put(entry) if entry.index > self.outline.compacted => {
-                self.entries.insert(entry.index, entry);
-            }
-            Op::TruncateFrom(from) => drop(self.entries.split_off(&from)),
-            Op::Compact { upto, .. } => self.entries = self.entries.split_off(&upto.next()),
+            Op::Put(entry) if entry.index > self.outline.compacted => self.put(entry),
+            Op::TruncateFrom(from) => self.entries.truncate(self.count_before(from)),
+            Op::Compact { upto, .. } => drop(self.entries.drain(..self.count_before(upto.next()))),
             Op::Put(_) | Op::HardState(_) | Op::SnapshotMark(_) | Op::Watermark(_) => {}
         }
+    }
+
+    fn put(&mut self, entry: Entry) {
+        if self.entries.back().is_none_or(|last| last.index < entry.index) {
+            return self.entries.push_back(entry);
+        }
+        match self.entries.binary_search_by_key(&entry.index, |held| held.index) {
+            Ok(at) => self.entries[at] = entry,
+            Err(at) => self.entries.insert(at, entry),
+        }
+    }
+
+    fn count_before(&self, index: Index) -> usize {
+        self.entries.partition_point(|entry| entry.index < index)
     }
 }
 
@@ -107,12 +120,12 @@ impl LogReader for MemoryReader {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let contents = lock(&self.0);
         let mut bytes = 0;
-        let fits = |(_, entry): &(&Index, &Entry)| {
+        let fits = |entry: &&Entry| {
             let first = bytes == 0;
             bytes += entry.record_len();
-            first || bytes <= bytes_max
+            entry.index < range.end && (first || bytes <= bytes_max)
         };
-        Ok(contents.entries.range(range).take_while(fits).map(|(_, entry)| entry.clone()).collect())
+        Ok(contents.entries.range(contents.count_before(range.start)..).take_while(fits).cloned().collect())
     }
 }
 

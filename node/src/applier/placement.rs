@@ -74,9 +74,9 @@ impl Placement {
 
     fn took(&mut self, began: Instant, time: Duration, count: usize) {
         let Some(trial) = &mut self.trial else { return };
-        let each = time / u32::try_from(count.max(1)).unwrap_or(u32::MAX);
+        let each = || time / u32::try_from(count.max(1)).unwrap_or(u32::MAX);
         let is_harmful = time > trial.harmless;
-        if !is_harmful && (time <= QUICK || each <= QUICK_EACH) {
+        if !is_harmful && (time <= QUICK || each() <= QUICK_EACH) {
             trial.quick = trial.quick.saturating_add(1);
             if trial.quick >= NEEDED && trial.away_until.is_none_or(|until| began >= until) {
                 self.on = ApplyOn::Inline;

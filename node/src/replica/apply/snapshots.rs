@@ -30,10 +30,13 @@ impl Apply {
     }
 
     /// Answers the requests whose snapshot is there. For the others one is taken, whatever the policy says.
+    #[inline]
     pub(crate) fn answer_snapshot_waiters(&mut self, cx: &mut Context) {
-        let snapshot = self.snapshot;
-        let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
-        cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+        if !self.waiters.0.is_empty() {
+            let snapshot = self.snapshot;
+            let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
+            cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+        }
         self.queue.want_snapshot(!self.waiters.0.is_empty());
     }
 

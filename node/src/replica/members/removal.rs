@@ -146,7 +146,18 @@ impl RemovalDetector {
     }
 
     /// Finds out whether this node was removed. Returns by which entry, if so: then no request waits for a leader.
+    #[inline]
     pub(crate) fn check(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
+        if cx.standing.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
+            (self.ask_at, self.look_at) = (None, Time::MAX);
+            return None; // nearly always
+        }
+        self.weigh(in_force, cx)
+    }
+
+    /// This node has no leader, or a sign that it was removed.
+    #[cold]
+    fn weigh(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
         let patience = cx.options.timing.election_timeout_max;
         let follows = cx.standing.leader.is_some();
         let is_listed = in_force.contains(self.me);

@@ -44,12 +44,15 @@ impl TransportPeers {
     }
 
     /// Takes note of the membership in force, and of the time. Tells the transport of changes.
-    pub(crate) fn update(
-        &mut self,
-        now: Time,
-        (members, commit): (&Membership, Index),
-        actions: &mut Vec<Action>,
-    ) {
+    #[inline]
+    pub(crate) fn update(&mut self, now: Time, in_force: (&Membership, Index), actions: &mut Vec<Action>) {
+        if self.logged.is_some() || !self.leaving.is_empty() || *in_force.0 != self.known {
+            self.follow(now, in_force, actions);
+        }
+    }
+
+    #[cold]
+    fn follow(&mut self, now: Time, (members, commit): (&Membership, Index), actions: &mut Vec<Action>) {
         self.logged.take_if(|(index, _)| *index <= commit);
         let members = &match &self.logged {
             Some((_, logged)) => with_addresses(members, logged),

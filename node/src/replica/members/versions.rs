@@ -222,6 +222,7 @@ impl Versions {
     }
 
     /// Asks the others for their versions. Returns the one to agree on, if all run a later one.
+    #[inline]
     pub(crate) fn exchange(
         &mut self,
         members: &Membership,
@@ -232,6 +233,16 @@ impl Versions {
             self.look_at = Time::MAX;
             return None; // nearly always
         }
+        self.seek_agreement(members, is_bootstrapping, cx)
+    }
+
+    #[cold]
+    fn seek_agreement(
+        &mut self,
+        members: &Membership,
+        is_bootstrapping: bool,
+        cx: &mut Context,
+    ) -> Option<ClusterVersion> {
         let (me, patience) = (cx.identity.node, cx.options.timing.election_timeout_max);
         let has_no_peers = is_bootstrapping || !members.contains(me);
         if has_no_peers != self.has_no_peers {

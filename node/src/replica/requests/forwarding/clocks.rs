@@ -70,26 +70,31 @@ impl Clocks {
 
     /// Advances log time, and asks the other voters for their clocks when due. It settles `patience` after a majority has answered.
     /// Returns whether this node is to write an entry that only advances log time.
+    #[inline]
     pub(crate) fn exchange(
         &mut self,
         members: &Membership,
         (patience, may_have_sessions): (Duration, bool),
         cx: &mut Context,
     ) -> bool {
-        let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
-        self.keeper.advance((cx.now, cx.wall), members, node, patience);
-        let generation = cx.standing.generation;
-        if cx.now < self.ask_at && !(cx.leads() && self.asked_for < generation) {
+        self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
+        if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {
             return false;
         }
-        self.asked_for = generation;
+        self.ask(members, cx);
+        self.is_time_tick_due(members, may_have_sessions, cx)
+    }
+
+    #[cold]
+    fn ask(&mut self, members: &Membership, cx: &mut Context) {
+        let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
+        self.asked_for = cx.standing.generation;
         let mut others = members.voters().iter().copied().filter(|voter| *voter != node).peekable();
         let is_over = self.keeper.is_settled(cx.now) || others.peek().is_none();
         self.ask_at = cx.now + cx.options.timing.heartbeat * if is_over { ASKED_EVERY } else { 1 };
         for voter in others {
             cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));
         }
-        self.is_time_tick_due(members, may_have_sessions, cx)
     }
 
     /// The state machine is given this entry.
@@ -104,6 +109,7 @@ impl Clocks {
     }
 
     /// Sessions end by log time, which only entries advance. If no client writes, the leader (or first voter) does, ever more rarely.
+    #[cold]
     fn is_time_tick_due(&mut self, members: &Membership, may_have_sessions: bool, cx: &Context) -> bool {
         let Some(time) = self.log_time(cx.now) else { return false };
         let is_first = || members.voters().first() == Some(&cx.identity.node);
