@@ -60,6 +60,14 @@ impl Window {
 
     /// The frames that `has_arrived` selects have arrived; those between may be lost.
     pub fn free_where(&mut self, has_arrived: impl Fn(&InFlight) -> bool) {
+        // Most frames arrive in their order.
+        while let Some(frame) = self.frames.front().filter(|frame| has_arrived(frame)) {
+            self.bytes -= frame.bytes;
+            self.frames.pop_front();
+        }
+        if self.frames.len() < 2 {
+            return;
+        }
         let bytes = &mut self.bytes;
         self.frames.retain(|frame| {
             let arrived = has_arrived(frame);

@@ -29,21 +29,17 @@ impl Ballots for TrackedLog {
     }
 
     fn run_from(&self, from: Index) -> Option<Run> {
-        let runs = self.runs();
-        runs.get(runs.partition_point(|run| run.last < from)).copied()
+        runs_from(self, from).first().copied()
     }
 
     fn of_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)> {
-        let runs = self.runs();
-        let above = &runs[runs.partition_point(|run| run.last < from)..];
-        let run = above.iter().find(|run| run.generation == ballot)?;
+        let run = runs_from(self, from).iter().find(|run| run.generation == ballot)?;
         Some((run.first.max(from), run.last))
     }
 
     fn holds(&self, (first, last): (Index, Index), least: Generation) -> bool {
         let mut reached = self.compacted().max(first.prev());
-        let from = self.runs().partition_point(|run| run.last <= reached);
-        for run in self.runs()[from..].iter().take_while(|run| run.first <= last) {
+        for run in runs_from(self, reached.next()).iter().take_while(|run| run.first <= last) {
             if run.first > reached.next() || run.generation < least {
                 break;
             }
@@ -59,6 +55,15 @@ impl Ballots for TrackedLog {
             "the ballot of a slot only grows"
         );
         self.write(now, Op::Put(entry), effects)
+    }
+}
+
+/// The runs that end at this slot or above. Most slots in question are in the newest run or behind it, and need no search.
+fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
+    match log.runs() {
+        [.., newest] if newest.last < from => &[],
+        [.., newest] if newest.first <= from => std::slice::from_ref(newest),
+        runs => &runs[runs.partition_point(|run| run.last < from)..],
     }
 }
 

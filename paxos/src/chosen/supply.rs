@@ -39,11 +39,16 @@ impl<A> Default for Supplies<A> {
 impl<A> Supplies<A> {
     /// What is to be sent to this member.
     pub(crate) fn of(&mut self, to: NodeId) -> &mut Supply<A> {
-        let at = self.0.partition_point(|supply| supply.to < to);
-        if self.0.get(at).is_none_or(|supply| supply.to != to) {
-            self.0.insert(at, Supply { to, proposed: false, accepted: None, chosen: None, filling: None });
-        }
+        let at = self.0.iter().position(|supply| supply.to == to).unwrap_or_else(|| self.add(to));
         &mut self.0[at]
+    }
+
+    /// Returns the place of the new member: they are in ascending order.
+    #[cold]
+    fn add(&mut self, to: NodeId) -> usize {
+        let at = self.0.partition_point(|supply| supply.to < to);
+        self.0.insert(at, Supply { to, proposed: false, accepted: None, chosen: None, filling: None });
+        at
     }
 
     /// Whether any member waits for entries.

@@ -14,7 +14,7 @@ use crate::chosen::Purpose;
 const NOOPS_MIN: u64 = 64;
 
 impl MultiPaxos {
-    /// Called at the end of every step: sends what other members wait for, and a leader's proposals as far as windows allow.
+    /// Called at the end of a proposer's step: sends what other members wait for, and a leader's proposals as far as windows allow.
     pub(super) fn send_what_is_due(&mut self, effects: &mut Effects<Message>) {
         if matches!(&self.state, State::Proposing(leading) if leading.reads.is_round_due()) {
             self.send_heartbeats(effects);
@@ -34,7 +34,7 @@ impl MultiPaxos {
         let info = leading.info(self.commit, self.acceptor.sizes());
         let end = self.commit.plus(self.window);
         let Leadership { ballot, peers, noops, .. } = &mut **leading;
-        for peer in peers {
+        for peer in peers.iter_mut().filter(|peer| peer.next <= log.last()) {
             let supply = self.supplies.of(peer.id);
             while peer.may_send(limits)
                 && supply.filling.is_none()

@@ -183,10 +183,10 @@ impl MultiPaxos {
 
     /// Called at the end of every step: takes the next step of a change, if the last one is done.
     pub(super) fn drive_change(&mut self, effects: &mut Effects<Message>) {
-        if !matches!(self.state, State::Proposing(_)) {
-            return;
+        let State::Proposing(leading) = &self.state else { return };
+        if leading.membership.is_some() {
+            self.place_membership(effects);
         }
-        self.place_membership(effects);
         let is_voter = self.configurations.newest().is_voter(self.node);
         if !self.change.is_under_way() && is_voter {
             return; // nearly always

@@ -15,15 +15,10 @@ pub(super) struct Configurations {
     newest: Membership,
     /// The first slot that it decides about; zero if it has the voters of the one before.
     effective_from: Index,
-    earlier: Option<Earlier>,
-}
-
-/// A membership that is being replaced.
-#[derive(Clone, Hash, Debug)]
-struct Earlier {
-    membership: Membership,
-    /// The newest membership with the outgoing voters, as the log has it.
-    both: Membership,
+    /// The membership that is being replaced.
+    earlier: Option<Box<Membership>>,
+    /// The newest membership; with the outgoing voters, as the log has it, while there is an earlier one.
+    in_force: Membership,
 }
 
 impl Configurations {
@@ -35,8 +30,9 @@ impl Configurations {
             None => chosen.clone(),
         };
         let membership = Membership::of_voters(chosen.outgoing().iter().copied())?;
-        let earlier = (effective_from > commit).then_some(Earlier { membership, both: chosen });
-        Ok(Self { newest, effective_from, earlier })
+        let earlier = (effective_from > commit).then(|| Box::new(membership));
+        let in_force = if earlier.is_some() { chosen } else { newest.clone() };
+        Ok(Self { newest, effective_from, earlier, in_force })
     }
 
     /// The newest membership, without the outgoing voters.
@@ -45,15 +41,15 @@ impl Configurations {
     }
 
     /// All members, outgoing voters included.
-    pub(super) fn in_force(&self) -> &Membership {
-        self.earlier.as_ref().map_or(&self.newest, |earlier| &earlier.both)
+    pub(super) const fn in_force(&self) -> &Membership {
+        &self.in_force
     }
 
     /// The membership that decides about a slot, which must be open or the newest chosen one.
     pub(super) fn at(&self, slot: Index) -> &Membership {
         let mut decide = slot < self.effective_from;
         decide &= !mutated("paxos/change-in-force-at-once");
-        self.earlier.as_ref().filter(|_| decide).map_or(&self.newest, |earlier| &earlier.membership)
+        self.earlier.as_deref().filter(|_| decide).unwrap_or(&self.newest)
     }
 
     /// The last slot that the same membership decides about, as far as is known.
@@ -75,19 +71,19 @@ impl Configurations {
     pub(super) fn committed(&mut self, commit: Index) -> bool {
         let is_over = self.earlier.is_some() && self.effective_from <= commit;
         if is_over {
-            self.earlier = None;
+            (self.earlier, self.in_force) = (None, self.newest.clone());
         }
         is_over
     }
 
     /// The memberships that decide about open slots.
     pub(super) fn in_use(&self) -> impl Iterator<Item = &Membership> {
-        self.earlier.iter().map(|earlier| &earlier.membership).chain([&self.newest])
+        self.earlier.as_deref().into_iter().chain([&self.newest])
     }
 
     /// Whether `node` has a vote about any open slot.
     pub(super) fn is_voter(&self, node: NodeId) -> bool {
-        self.in_use().any(|membership| membership.is_voter(node))
+        self.in_force.is_voter(node)
     }
 
     /// All members, outgoing voters included, in ascending order.

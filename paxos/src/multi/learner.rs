@@ -43,6 +43,9 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else { return };
         let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else { return };
         let (log, known) = (&self.log, self.commit.min(barrier.prev()));
+        if leading.peers.iter().all(|peer| peer.commit >= known) {
+            return; // nearly always
+        }
         let is_past =
             |slot: &Index| *slot <= known && *slot > log.compacted() && log.ballot_at(*slot) != Some(ballot);
         let mut lacking = Vec::new();

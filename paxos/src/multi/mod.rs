@@ -156,14 +156,19 @@ impl Engine for MultiPaxos {
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
         }
-        self.propose_what_is_left(effects);
-        self.advance_chosen(effects);
-        self.drive_change(effects);
-        self.drive_transfer(effects);
-        self.send_what_is_due(effects);
+        if matches!(self.state, State::Proposing(_)) {
+            self.propose_what_is_left(effects);
+            self.advance_chosen(effects);
+            self.drive_change(effects);
+            self.drive_transfer(effects);
+            self.send_what_is_due(effects);
+        } else {
+            self.supply_what_is_wanted(effects);
+        }
         self.write_watermark(effects);
     }
 
+    #[inline]
     fn deadline(&self) -> Time {
         match &self.state {
             State::Proposing(leading) => leading.heartbeat.0.min(self.handover.deadline()),
@@ -193,6 +198,7 @@ impl Engine for MultiPaxos {
         leading.peers.iter().any(|peer| peer.commit_sent < self.commit) && self.has_promises()
     }
 
+    #[inline]
     fn standing(&self) -> Standing {
         let (role, leader) = match &self.state {
             State::Proposing(leading) if leading.barrier().is_some() => (Role::Leader, Some(self.node)),
@@ -306,12 +312,15 @@ impl MultiPaxos {
     /// Once the barrier of a ballot is committed, all slots below it are decided. Values that earlier ballots proposed
     /// above it, and that no member reported, may still be adopted by a later leader: their outcome is unknown.
     fn give_up_earlier(&mut self, effects: &mut Effects<Message>) {
+        let ballot = self.acceptor.promised();
+        if ballot == self.given_up {
+            return; // nearly always
+        }
         let barrier = match &self.state {
             State::Proposing(leading) => leading.barrier(),
             State::Following(following) => following.barrier(),
             State::PreElection(_) => None,
         };
-        let ballot = self.acceptor.promised();
         if barrier.is_some_and(|barrier| barrier <= self.commit) && ballot > self.given_up {
             self.given_up = ballot;
             effects.forget_below(ballot);

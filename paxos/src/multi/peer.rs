@@ -170,7 +170,7 @@ impl Peer {
             matched: self.matched(commit),
             next: self.next,
             inflight_bytes: self.window.bytes(),
-            needs_snapshot: self.commit < compacted && self.acked.ranges().is_empty(),
+            needs_snapshot: self.commit < compacted && self.acked.is_empty(),
         }
     }
 }

@@ -226,8 +226,19 @@ impl MultiPaxos {
         }
     }
 
+    /// Called after every step of a proposer, so that the advancing window never frees a slot that was not checked.
+    #[inline]
+    pub(super) fn propose_what_is_left(&mut self, effects: &mut Effects<Message>) {
+        let State::Proposing(leading) = &self.state else { return };
+        let is_free =
+            leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto;
+        if !is_free || !leading.queue.is_empty() || self.configurations.takes_effect_at().is_some() {
+            self.fill_open_slots(effects);
+        }
+    }
+
     /// Proposes again, in order, what earlier ballots left in the open slots, as far as a quorum's reports and the
-    /// window reach. Called after every step, so that the advancing window never frees a slot that was not checked.
+    /// window reach.
     ///
     /// 1. A chosen value is not proposed again, but learnt.
     /// 2. Of the values reported for a slot, the one of the highest ballot is proposed.
@@ -236,7 +247,8 @@ impl MultiPaxos {
     ///
     /// Slots of new voters are checked again, by their reports. While a change of voters waits to take effect, no-ops
     /// fill the slots up to the first one of the new voters.
-    pub(super) fn propose_what_is_left(&mut self, effects: &mut Effects<Message>) {
+    #[cold]
+    fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {
             let (commit, quorums) = (self.commit, self.quorums);
             let State::Proposing(leading) = &mut self.state else { return };

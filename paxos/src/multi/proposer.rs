@@ -96,7 +96,7 @@ impl Leadership {
     }
 
     pub(super) fn peer(&self, id: NodeId) -> Option<&Peer> {
-        self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|at| &self.peers[at])
+        self.peers.iter().find(|peer| peer.id == id)
     }
 
     /// The newest read for which `member` has confirmed the leadership of this one, `node`.
@@ -110,6 +110,11 @@ impl Leadership {
     /// The slots this member has accepted at this ballot, durably, above the chosen prefix.
     pub(super) fn votes(&self, node: NodeId, member: NodeId) -> Option<&Slots> {
         if member == node { Some(&self.own) } else { self.peer(member).map(|peer| &peer.acked) }
+    }
+
+    /// How many members have accepted any slot above the chosen prefix.
+    fn members_with_votes(&self) -> usize {
+        usize::from(!self.own.is_empty()) + self.peers.iter().filter(|peer| !peer.acked.is_empty()).count()
     }
 
     /// Everything up to `index` is chosen: votes for it need not be kept. The log begins after `compacted`.
@@ -137,8 +142,7 @@ impl Leadership {
 impl MultiPaxos {
     pub(super) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
         let State::Proposing(leading) = &mut self.state else { return None };
-        let at = leading.peers.binary_search_by_key(&id, |peer| peer.id).ok()?;
-        Some(&mut leading.peers[at])
+        leading.peers.iter_mut().find(|peer| peer.id == id)
     }
 
     /// Proposes a value in the next slot, under this ballot. This member is the first to accept it: it writes the value to its own disk
@@ -189,6 +193,9 @@ impl MultiPaxos {
             let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else { return };
             let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
             let members = configurations.at(commit.next());
+            if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
+                break; // after most steps, and cheaper to find out than how far a quorum has come
+            }
             let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
             let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { break };
             let chosen = chosen.min(configurations.last_alike(commit.next())); // others decide about the rest
@@ -202,10 +209,10 @@ impl MultiPaxos {
         if !self.leads(ballot) {
             return;
         }
-        self.contact(from);
-        let State::Proposing(leading) = &mut self.state else { return };
-        let newest = leading.reads.newest();
+        let State::Proposing(leading) = &self.state else { return };
+        let (now, newest) = (self.timers.now, leading.reads.newest());
         if let Some(peer) = self.peer_mut(from) {
+            peer.contact = UnhashedTime(now);
             peer.round = peer.round.max(round.min(newest));
             peer.knows(commit);
         }
@@ -306,9 +313,13 @@ impl MultiPaxos {
     /// Whether a quorum has promised: before that, nothing is announced.
     pub(super) fn has_promises(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
-        let promised = |voter| leading.phase_one.has_promised(voter);
+        leading.barrier().is_some() || self.has_quorum_of_promises(&leading.phase_one)
+    }
+
+    #[cold]
+    fn has_quorum_of_promises(&self, phase_one: &PhaseOne) -> bool {
         let members = self.configurations.at(self.commit.next());
-        leading.barrier().is_some() || self.quorums.holds(Phase::One, members, promised)
+        self.quorums.holds(Phase::One, members, |voter| phase_one.has_promised(voter))
     }
 
     pub(super) fn send_heartbeats(&mut self, effects: &mut Effects<Message>) {

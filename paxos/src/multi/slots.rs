@@ -12,9 +12,16 @@ pub(super) struct Slots {
 impl Slots {
     /// Adds `first ..= last`.
     pub(super) fn insert(&mut self, first: Index, last: Index) {
-        if first > last {
-            return;
+        match self.ranges.last_mut() {
+            _ if first > last => {}
+            None => self.ranges.push((first, last)),
+            Some((_, end)) if end.next() == first => *end = last,
+            Some(_) => self.join(first, last),
         }
+    }
+
+    /// Replaces the ranges that `first ..= last` touches by one that covers them all.
+    fn join(&mut self, first: Index, last: Index) {
         let from = self.ranges.partition_point(|(_, end)| end.next() < first);
         let upto = self.ranges.partition_point(|(start, _)| *start <= last.next());
         let joined = self.ranges[from..upto]
@@ -29,6 +36,10 @@ impl Slots {
         self.ranges.get(at).filter(|(start, _)| *start <= after.next()).map_or(after, |(_, end)| *end)
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
     pub(super) fn contains(&self, slot: Index) -> bool {
         slot > Index::ZERO && self.reach(slot.prev()) >= slot
     }
@@ -36,6 +47,9 @@ impl Slots {
     /// Where to cut `first ..= last`, so that the first part is entirely inside a range of at least `least`
     /// slots, or entirely outside of all such ranges. Also returns whether it is inside.
     pub(super) fn cut(&self, (first, last): (Index, Index), least: u64) -> (Index, bool) {
+        if self.ranges.last().is_none_or(|(_, end)| *end < first) {
+            return (last, false);
+        }
         let at = self.ranges.partition_point(|(_, end)| *end < first);
         match self.ranges[at..].iter().find(|(start, end)| end.next().since(*start) >= least) {
             Some((start, end)) if *start <= first => (last.min(*end), true),
@@ -46,6 +60,9 @@ impl Slots {
 
     /// Forgets everything up to `upto`.
     pub(super) fn drop_upto(&mut self, upto: Index) {
+        if self.ranges.first().is_none_or(|(first, _)| *first > upto) {
+            return;
+        }
         self.ranges.retain(|(_, end)| *end > upto);
         if let Some(first) = self.ranges.first_mut() {
             first.0 = first.0.max(upto.next());

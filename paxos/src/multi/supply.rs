@@ -17,10 +17,15 @@ impl MultiPaxos {
     }
 
     /// Requests the ranges that other members wait for.
+    #[inline]
     pub(super) fn supply_what_is_wanted(&mut self, effects: &mut Effects<Message>) {
-        if !self.supplies.are_wanted() {
-            return; // nearly always
+        if self.supplies.are_wanted() {
+            self.supply(effects);
         }
+    }
+
+    #[cold]
+    fn supply(&mut self, effects: &mut Effects<Message>) {
         let mut supplies = std::mem::take(&mut self.supplies);
         for supply in supplies.idle() {
             let report = self.supply_report(supply, effects);
