@@ -57,8 +57,10 @@ impl Dialer {
         let mut backoff =
             Backoff::new(options.reconnect_wait_min, options.reconnect_wait_max, self.jitter_seed());
         let mut moves = self.addresses.watch();
+        let mut starts = self.registry.starts_of(self.peer);
         let mut patience = PATIENCE_MIN;
         loop {
+            starts.mark_unchanged();
             let sources = moves.borrow_and_update().clone();
             tokio::select! {
                 lasted = self.attempt(&sources, patience) => {
@@ -70,6 +72,8 @@ impl Dialer {
                     tokio::select! {
                         () = sleep(backoff.wait()) => continue,
                         Ok(()) = moves.changed() => {}
+                        // The peer has just started, and can do little before this node reaches it.
+                        Ok(()) = starts.changed() => {}
                     }
                 }
                 Ok(()) = moves.changed() => self.down(&CloseReason::Moved),

@@ -6,7 +6,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use consensus_api::{Arrival, Identity, NodeId, PeerRefusal, StoreId};
+use consensus_api::{Arrival, Identity, Incarnation, NodeId, PeerRefusal, StoreId};
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use crate::config::TcpConfig;
@@ -49,6 +50,8 @@ struct Memory {
     /// Peers whose process was admitted again after another had replaced it.
     returns: LogThrottle<NodeId>,
     processes: HashMap<NodeId, PeerProcesses>,
+    /// The process of each peer that has called last.
+    incarnations: HashMap<NodeId, watch::Sender<Option<Incarnation>>>,
     /// The disks that the membership records.
     stores: HashMap<NodeId, StoreId>,
 }
@@ -64,6 +67,7 @@ impl Registry {
             closings: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             returns: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             processes: HashMap::new(),
+            incarnations: HashMap::new(),
             stores: HashMap::new(),
         };
         Self { identity, options, security, inbox, memory: Mutex::new(memory) }
@@ -98,6 +102,9 @@ impl Registry {
         let returns = processes.have_replaced(incarnation);
         let process = processes.admit(incarnation, store).ok_or(Refusal::SameNode { node: peer })?;
         memory.peers.entry(peer).and_modify(|refusal| *refusal = None);
+        if let Some(known) = memory.incarnations.get(&peer).filter(|_| !returns) {
+            known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
+        }
         // Once may be a delayed hello. Two processes that take turns must be reported.
         let report = if returns { memory.returns.may_log(peer) } else { None };
         drop(memory);
@@ -179,6 +186,11 @@ impl Registry {
         self.memory().peers.entry(peer).or_default();
     }
 
+    /// Changes whenever a process of this peer calls for the first time.
+    pub(crate) fn starts_of(&self, peer: NodeId) -> watch::Receiver<Option<Incarnation>> {
+        self.memory().incarnations.entry(peer).or_default().subscribe()
+    }
+
     /// Sets the disk that the membership records for this member, if any.
     pub(crate) fn set_store(&self, member: NodeId, store: Option<StoreId>) {
         let stores = &mut self.memory().stores;
@@ -192,6 +204,7 @@ impl Registry {
         let mut memory = self.memory();
         memory.peers.remove(&peer);
         memory.processes.remove(&peer);
+        memory.incarnations.remove(&peer);
     }
 
     pub(crate) fn knows(&self, peer: NodeId) -> bool {

@@ -41,6 +41,22 @@ async fn a_peer_restarts() {
 }
 
 #[tokio::test]
+async fn a_peer_that_starts_is_dialled_at_once_however_long_the_backoff_is() {
+    let day = Duration::from_secs(24 * 3600);
+    let patient = Options { reconnect_wait_min: day, reconnect_wait_max: day, ..options() };
+    let (held, b_at) = nowhere();
+    let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], patient);
+    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    drop(held);
+    for _ in 0..2 {
+        let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], options());
+        a.until(&Arrival::Connected(NodeId(2))).await;
+        drop(b);
+        a.until(&Arrival::Unreachable(NodeId(2))).await;
+    }
+}
+
+#[tokio::test]
 async fn a_peer_that_never_started_is_reported_unreachable_once() {
     let (_held, gone) = nowhere();
     let peers = [(2, gone.to_string()), (3, "name.invalid:7000".to_owned())];
