@@ -43,6 +43,10 @@ impl IoThread {
         Ok(Self { thread: Some(jobs), ..Self::inline(folder, shared) })
     }
 
+    pub(crate) const fn is_inline(&self) -> bool {
+        self.thread.is_none()
+    }
+
     fn hand_over(&self, job: impl FnOnce() + Send + 'static) {
         match &self.thread {
             None => job(),

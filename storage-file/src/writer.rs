@@ -50,6 +50,8 @@ pub(crate) struct Writer {
     background: IoThread,
     recycled: Arc<Recycled>,
     spare: Spare,
+    /// Until then the spare is filled only at the log's pace: the syncs of a start and of an election would wait for its zeros.
+    starts_until: Option<Instant>,
     segment_bytes: u64,
     /// A summary of the log, whose hard state and marks are repeated at the head of each segment.
     outline: LogSummary,
@@ -362,9 +364,10 @@ impl Writer {
     }
 
     /// How much of the next segment must be filled by now, so that it is ready when three quarters of this one are written. All of it if
-    /// a few writes could fill this one: the first segment after a start is short.
+    /// a few writes could fill this one, once the start is over: the first segment after a start is short.
     fn wanted_of_next(&self) -> u64 {
-        let is_paced = self.capacity.min(self.segment_bytes) >= PACED_BYTES_MIN;
+        let is_paced = self.capacity.min(self.segment_bytes) >= PACED_BYTES_MIN
+            || self.rest_of_start().is_some_and(|rest| !rest.is_zero());
         if is_paced { self.end + self.end / 3 } else { self.segment_bytes }
     }
 }

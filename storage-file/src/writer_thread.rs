@@ -162,7 +162,7 @@ impl WriterCell {
 fn patience(writer: &mut Writer) -> Option<Duration> {
     let waits_for_room = writer.is_full() || !writer.group().is_done();
     let unmarked = writer.unmarked_for().map(|unmarked| IDLE.saturating_sub(unmarked));
-    unmarked.or_else(|| waits_for_room.then_some(FULL))
+    unmarked.or_else(|| waits_for_room.then_some(FULL)).or_else(|| writer.rest_of_start())
 }
 
 /// Work for idle times.
@@ -170,6 +170,7 @@ fn rest(writer: &mut Writer) -> Result<(), StorageError> {
     if writer.is_full() {
         writer.request_room();
     }
+    writer.end_start_if_due();
     writer.catch_up()?;
     if writer.unmarked_for().is_some_and(|unmarked| unmarked >= IDLE) {
         writer.mark(Mark::Idle)?;

@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use consensus_api::{LogSummary, StorageError, StoreId};
 
 use super::turnover::{Seal, begin};
-use super::{Mark, Writer};
+use super::{Mark, PACED_BYTES_MIN, Writer};
 use crate::batch::{BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::contents::Contents;
 use crate::disk::{File, Folder};
@@ -24,6 +24,8 @@ use crate::spare::{self, Allocation, Spare};
 
 /// The length of the first segment after a start: short, so that the start need not wait until a whole one is filled.
 const FIRST_BYTES: u64 = 1 << 20;
+/// How long the disk is left to a node that starts, before a whole spare is filled.
+const START: Duration = Duration::from_millis(500);
 
 /// The parts of the log that the writer uses.
 #[derive(Clone)]
@@ -75,6 +77,7 @@ impl Writer {
     pub(crate) fn start(resources: Resources, found: Found) -> Result<Self, StorageError> {
         let Resources { folder, shared, background, spares, recycled, segment_bytes } = resources;
         let Found { store, outline, segments, last, spare } = found;
+        let spare_can_wait = segment_bytes >= PACED_BYTES_MIN && !spares.is_inline();
         let spare =
             Spare::new(folder.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
         let file =
@@ -85,6 +88,7 @@ impl Writer {
             background,
             recycled,
             spare,
+            starts_until: spare_can_wait.then(|| Instant::now() + START),
             segment_bytes,
             outline,
             segments: Arc::new(Mutex::new(segments)),
@@ -119,6 +123,18 @@ impl Writer {
             return Err(StorageError::Full { path: writer.folder.path().to_owned() });
         }
         Ok(writer)
+    }
+
+    /// How long the start still lasts. `None` once [`end_start_if_due`](Self::end_start_if_due) has ended it.
+    pub(crate) fn rest_of_start(&self) -> Option<Duration> {
+        self.starts_until.map(|until| until.saturating_duration_since(Instant::now()))
+    }
+
+    /// Has the spare filled, once the start is over.
+    pub(crate) fn end_start_if_due(&mut self) {
+        if self.starts_until.take_if(|until| *until <= Instant::now()).is_some() {
+            self.spare.fill(self.wanted_of_next());
+        }
     }
 
     fn continue_after(&mut self, last: &LastSegment) -> Result<(), StorageError> {

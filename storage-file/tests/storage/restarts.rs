@@ -2,7 +2,7 @@
 
 use std::sync::mpsc;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use consensus_api::{Batch, Index, LogStorage};
 use quorate_storage_file::FileLogOptions;
@@ -73,6 +73,19 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
     write_entries(&mut log, 1..=1, 50);
     drop(hold);
     assert_eq!(found, Ok(true), "a reader that looks for a snapshot waits for the next segment");
+}
+
+/// The next segment is the log's reserve of space, too.
+#[test]
+fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() {
+    let began = Instant::now();
+    let (disk, mut log) = new_log(35, FileLogOptions { segment_bytes: 16 << 20, ..THREADED });
+    write_entries(&mut log, 1..=1, 50);
+    while !segments(&disk).contains(&segment(3)) {
+        assert!(began.elapsed() < Duration::from_secs(60), "the next segment is never filled");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    assert!(began.elapsed() >= Duration::from_millis(500), "it was filled during the start");
 }
 
 /// Where the log had one segment only, it did so after ten seconds. A folder that was accepted as moved was then refused again.
