@@ -262,16 +262,27 @@ fn if_put_by(pair: &Arc<KeyValue>, revision: Revision) -> Option<&Arc<KeyValue>>
 
 /// Changing. What is changed belongs to the next revision, which [`commit`](Self::commit) begins.
 impl Contents {
-    pub(crate) fn put(&mut self, key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Event {
-        let revision = self.revision.next();
-        let before = self.keys.get(&key).cloned();
-        let (create_revision, version) =
-            before.as_ref().map_or((revision, 0), |before| (before.create_revision, before.version));
-        let now =
-            KeyValue { key, value, create_revision, mod_revision: revision, version: version + 1, lease };
-        let now = Arc::new(now);
-        self.place(now.clone());
-        Event { now, before, is_delete: false }
+    /// Puts a key. `content` chooses its value and lease, given what the key has been until now.
+    pub(crate) fn put(
+        &mut self,
+        key: &Bytes,
+        content: impl FnOnce(Option<&KeyValue>) -> (Bytes, Option<LeaseId>),
+    ) -> Event {
+        let mod_revision = self.revision.next();
+        let Some(held) = self.keys.get_mut(key) else {
+            let ((value, lease), key) = (content(None), key.clone());
+            let now = KeyValue { key, value, create_revision: mod_revision, mod_revision, version: 1, lease };
+            let now = Arc::new(now);
+            self.place(now.clone());
+            return Event { now, before: None, is_delete: false };
+        };
+        // All versions share the bytes of the key, so a search among them finds those in the processor's cache.
+        let ((value, lease), key) = (content(Some(held)), held.key.clone());
+        let now = Arc::new(KeyValue { key, value, mod_revision, version: held.version + 1, lease, ..**held });
+        let before = std::mem::replace(held, now.clone());
+        self.count(&now);
+        self.uncount(&before);
+        Event { now, before: Some(before), is_delete: false }
     }
 
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Event> {
@@ -332,11 +343,15 @@ impl Contents {
 
     /// Puts a key as a snapshot holds it.
     pub(crate) fn place(&mut self, pair: Arc<KeyValue>) {
-        self.live_bytes += pair.bytes();
-        self.digest = self.digest.wrapping_add(pair.digest());
+        self.count(&pair);
         if let Some(before) = self.keys.insert(pair.key.clone(), pair) {
             self.uncount(&before);
         }
+    }
+
+    fn count(&mut self, new: &KeyValue) {
+        self.live_bytes += new.bytes();
+        self.digest = self.digest.wrapping_add(new.digest());
     }
 
     fn uncount(&mut self, gone: &KeyValue) {

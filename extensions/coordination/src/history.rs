@@ -7,7 +7,7 @@ use imbl::Vector;
 use crate::event::Event;
 use crate::revision::Revision;
 
-/// The changes of consecutive revisions. Cloning is cheap, so the store and its watches share one.
+/// The changes of consecutive revisions. Cloning is cheap.
 ///
 /// No revision is without changes, so a vector finds each by its number. A map would take three times the memory.
 #[derive(Clone, Default, Debug)]
@@ -24,6 +24,23 @@ impl History {
             self.oldest = revision;
         }
         self.changes.push_back(events);
+    }
+
+    /// Comes to hold what `ahead` does, which is this history after some more commands. It takes only the difference: after a clone, the
+    /// next change of `ahead` would copy a whole chunk of revisions.
+    pub(crate) fn follow(&mut self, ahead: &Self) {
+        if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end()) {
+            return self.clone_from(ahead);
+        }
+        self.changes.extend(ahead.since(self.end()).map(|(_, events)| events.clone()));
+        while self.oldest < ahead.oldest {
+            self.forget_oldest();
+        }
+    }
+
+    /// The revision after the last one.
+    fn end(&self) -> Revision {
+        Revision(self.oldest.0.saturating_add(self.changes.len() as u64))
     }
 
     pub(crate) fn oldest(&self) -> Option<(Revision, &Arc<[Event]>)> {

@@ -35,8 +35,7 @@ impl KeyValue {
         let lease = self.lease.map_or(0, |lease| lease.0.cast_unsigned());
         let numbers =
             [self.create_revision.0, self.mod_revision.0, self.version, self.key.len() as u64, lease];
-        let all =
-            numbers.iter().fold(content, |crc, number| crc32c::crc32c_append(crc, &number.to_le_bytes()));
+        let all = crc32c::crc32c_append(content, numbers.map(u64::to_le_bytes).as_flattened());
         u64::from(content) << 32 | u64::from(all)
     }
 }

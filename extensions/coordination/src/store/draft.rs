@@ -79,17 +79,20 @@ impl<'a> Draft<'a> {
     }
 
     fn put(&mut self, put: &Put) -> Option<KeyValue> {
-        let before = self.contents.get(&put.key).cloned();
-        let lease_before = before.as_ref().and_then(|before| before.lease);
-        let lease = match put.lease {
-            PutLease::None => None,
-            PutLease::Some(lease) => Some(lease),
-            PutLease::Keep => lease_before,
-        };
-        let value = put.value.clone().or_else(|| before.as_ref().map(|before| before.value.clone()));
-        self.leases.move_key(&put.key, lease_before, lease);
-        self.events.push(self.contents.put(put.key.clone(), value.unwrap_or_default(), lease));
-        before.as_deref().cloned().filter(|_| put.returns_previous)
+        let event = self.contents.put(&put.key, |before| {
+            let lease = match put.lease {
+                PutLease::None => None,
+                PutLease::Some(lease) => Some(lease),
+                PutLease::Keep => before.and_then(|before| before.lease),
+            };
+            let value = put.value.as_ref().or(before.map(|before| &before.value));
+            (value.cloned().unwrap_or_default(), lease)
+        });
+        let before = event.before.as_deref();
+        self.leases.move_key(&event.now.key, before.and_then(|before| before.lease), event.now.lease);
+        let previous = before.filter(|_| put.returns_previous).cloned();
+        self.events.push(event);
+        previous
     }
 
     /// Deletes these keys, and returns how many there were.

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
 
-use bytes::Bytes;
-
 use crate::condition::Condition;
 use crate::contents::Contents;
 use crate::key_range::KeyRange;
@@ -73,11 +71,11 @@ struct Planning<'a> {
     keys_left: u64,
     bytes_left: u64,
     /// What the transaction puts, with its bytes.
-    puts: BTreeMap<Bytes, u64>,
+    puts: BTreeMap<&'a [u8], u64>,
 }
 
-impl Planning<'_> {
-    fn decide(&mut self, transaction: Branches<'_>) -> Result<(), Refusal> {
+impl<'a> Planning<'a> {
+    fn decide(&mut self, transaction: Branches<'a>) -> Result<(), Refusal> {
         let mut succeeds = true;
         for condition in transaction.conditions {
             succeeds = succeeds && self.holds(condition)?;
@@ -88,7 +86,7 @@ impl Planning<'_> {
             .try_for_each(|step| self.check(step))
     }
 
-    fn check(&mut self, step: Step<'_>) -> Result<(), Refusal> {
+    fn check(&mut self, step: Step<'a>) -> Result<(), Refusal> {
         match step {
             Step::Range(query) => {
                 self.reads_earlier |= query.revision.is_some();
@@ -145,9 +143,9 @@ impl Planning<'_> {
         puts.into_iter().flatten().map(|(_, bytes)| bytes).sum()
     }
 
-    fn check_put(&mut self, put: &Put) -> Result<(), Refusal> {
+    fn check_put(&mut self, put: &'a Put) -> Result<(), Refusal> {
         let keeps = put.value.is_none() || put.lease == PutLease::Keep;
-        let before = self.contents.get(&put.key);
+        let before = if keeps || put.returns_previous { self.contents.get(&put.key) } else { None };
         if keeps && before.is_none() {
             return Err(Refusal::NoKey);
         }
@@ -156,7 +154,7 @@ impl Planning<'_> {
             self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(TOO_MUCH)?;
         }
         let bytes = put.value.as_ref().map_or(0, |value| value.len() + put.key.len());
-        self.puts.insert(put.key.clone(), bytes as u64);
+        self.puts.insert(&put.key, bytes as u64);
         match put.lease {
             PutLease::Some(lease) if self.leases.get(lease).is_none() => Err(Refusal::NoLease(lease)),
             _ => Ok(()),

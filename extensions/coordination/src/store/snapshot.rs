@@ -143,7 +143,7 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
                     let pair = KeyValue { key, value, create_revision, mod_revision, version, lease };
                     contents.put_as_stated(pair)
                 }
-                _ => contents.put(key, value, lease),
+                _ => contents.put(&key, |_| (value, lease)),
             });
         }
         if mutated("store/snapshot-without-previous") {

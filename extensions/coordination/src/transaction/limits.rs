@@ -19,8 +19,10 @@ impl Transaction {
     /// The [`Refusal`] with which every replica would answer it.
     pub fn check(&self) -> Result<(), Refusal> {
         check_length(Branches::of(self), PARTS_MAX)?;
-        Changes::of(&self.success)?;
-        Changes::of(&self.failure).map(drop)
+        // A single operation changes nothing twice.
+        let mut outcomes =
+            [&self.success, &self.failure].into_iter().filter(|operations| operations.len() > 1);
+        outcomes.try_for_each(|operations| Changes::of(operations).map(drop))
     }
 }
 

@@ -98,7 +98,7 @@ impl Hub {
             }
         }
         state.revision = contents.revision();
-        state.changes = contents.history().clone();
+        state.changes.follow(contents.history());
     }
 
     /// The store was replaced by a snapshot. Each watch goes on where it is, with the snapshot's history.
