@@ -58,6 +58,7 @@ mod tally;
 mod threads;
 mod timekeeping;
 mod tls;
+mod turns;
 mod watch;
 pub mod wire;
 

@@ -19,6 +19,7 @@ use crate::kv::key_range;
 use crate::member::{Member, signed};
 use crate::standing::Standing;
 use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
+use crate::turns::Turn;
 use crate::watch::answer::Answer;
 use crate::watch::feed::{Notice, Wish};
 use crate::watch::watchers::Watchers;
@@ -40,6 +41,7 @@ pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
     watchers: Watchers,
+    turn: Turn,
     /// The accounts, whenever they change.
     accounts: BoxStream<'static, Arc<Accounts>>,
     answers: VecDeque<Answer>,
@@ -67,6 +69,7 @@ impl WatchStream {
             Some((now, accounts))
         });
         Self {
+            turn: member.turns().join(),
             member,
             requests: Some(requests),
             watchers: Watchers::default(),
@@ -236,7 +239,7 @@ impl Stream for WatchStream {
                     Poll::Pending => {}
                 }
             }
-            let notice = this.watchers.poll_next(cx);
+            let notice = this.watchers.poll_next(&mut this.turn.context(cx, this.watchers.len()));
             // Only now: a client that has lost a permission sees nothing that happened later.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);

@@ -36,6 +36,10 @@ struct Group {
 }
 
 impl Watchers {
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
     pub(super) fn contains(&self, id: i64) -> bool {
         self.by_id.contains_key(&id)
     }
