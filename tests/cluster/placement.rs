@@ -83,3 +83,15 @@ pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine
         assert_eq!(node.propose(0).await, Ok((count, first.clone())));
     }
 }
+
+pub(crate) async fn a_snapshot_takes_no_command_along_to_its_thread<E: Engine>() {
+    let node = sleeper::<E>(NodeConfig::default().apply_on(Some(ApplyOn::Inline)).snapshot_every_entries(10));
+    let here = format!("{:?}", thread::current().id());
+    let mut written = 0;
+    while written < 50 || node.status().snapshot.0 == 0 {
+        let (count, thread) = node.propose(0).await.unwrap();
+        assert_eq!(thread, here, "command {count}");
+        written = count;
+    }
+    node.shutdown().await;
+}

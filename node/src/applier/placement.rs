@@ -1,5 +1,6 @@
 //! [`Placement`]: whether a state machine runs on the node's task or on a thread of its own.
 
+use std::mem;
 use std::time::{Duration, Instant};
 
 use crate::options::ApplyOn;
@@ -14,6 +15,8 @@ pub(crate) struct Placement {
     on: ApplyOn,
     /// `None` if the place stays.
     trial: Option<Trial>,
+    /// How much of the current work has gone to [answers](Self::begin_answer).
+    answering: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +25,8 @@ struct Trial {
     harmless: Duration,
     /// Pieces of work in a row that were quick.
     quick: u32,
+    /// The commands and reads in them.
+    proven: usize,
     /// Until then it stays on a thread.
     away_until: Option<Instant>,
 }
@@ -29,7 +34,7 @@ struct Trial {
 /// Longer work delays heartbeats.
 const HARMLESS_MAX: Duration = Duration::from_millis(50);
 
-/// The quick pieces of work in a row that bring a state machine to the node's task.
+/// The quick commands and reads in a row that bring a state machine to the node's task.
 const NEEDED: u32 = 256;
 /// After so many quick pieces in a row, one that takes no longer than this is forgiven.
 const FORGIVEN_AFTER: u32 = 64;
@@ -46,13 +51,17 @@ const AWAY: u32 = 100;
 impl Placement {
     /// Where the option says.
     pub(crate) const fn set(on: ApplyOn) -> Self {
-        Self { on, trial: None }
+        Self { on, trial: None, answering: Duration::ZERO }
     }
 
     /// By how long the work takes, on a node with such heartbeats.
     pub(crate) fn measured(heartbeat: Duration) -> Self {
         let harmless = HARMLESS_MAX.min(heartbeat / 2);
-        Self { on: ApplyOn::Thread, trial: Some(Trial { harmless, quick: 0, away_until: None }) }
+        Self {
+            on: ApplyOn::Thread,
+            trial: Some(Trial { harmless, quick: 0, proven: 0, away_until: None }),
+            answering: Duration::ZERO,
+        }
     }
 
     /// Where the next work belongs.
@@ -65,10 +74,26 @@ impl Placement {
         self.trial.as_ref().map(|_| Instant::now())
     }
 
+    /// The time at which an answer is handed to its client, if that must not count. From a thread it wakes the runtime, which may take
+    /// the processor: that says nothing about the state machine.
+    #[inline]
+    pub(crate) fn begin_answer(&self) -> Option<Instant> {
+        if self.on == ApplyOn::Thread { self.begin() } else { None }
+    }
+
+    /// The client has that answer.
+    #[inline]
+    pub(crate) fn end_answer(&mut self, began: Option<Instant>) {
+        if let Some(began) = began {
+            self.answering += began.elapsed();
+        }
+    }
+
     /// So many commands or reads, begun at that time, are done.
     pub(crate) fn end(&mut self, began: Option<Instant>, count: usize) {
+        let answering = mem::take(&mut self.answering);
         if let Some(began) = began {
-            self.took(began, began.elapsed(), count);
+            self.took(began, began.elapsed().saturating_sub(answering), count);
         }
     }
 
@@ -78,13 +103,14 @@ impl Placement {
         let is_harmful = time > trial.harmless;
         if !is_harmful && (time <= QUICK || each() <= QUICK_EACH) {
             trial.quick = trial.quick.saturating_add(1);
-            if trial.quick >= NEEDED && trial.away_until.is_none_or(|until| began >= until) {
+            trial.proven = trial.proven.saturating_add(count.max(1));
+            if trial.proven >= NEEDED as usize && trial.away_until.is_none_or(|until| began >= until) {
                 self.on = ApplyOn::Inline;
             }
             return;
         }
         let is_forgiven = !is_harmful && time <= FORGIVEN && trial.quick >= FORGIVEN_AFTER;
-        *trial = Trial { quick: 0, away_until: Some(began + time * AWAY), ..*trial };
+        *trial = Trial { quick: 0, proven: 0, away_until: Some(began + time * AWAY), ..*trial };
         if self.on == ApplyOn::Inline && is_forgiven {
             return;
         }
@@ -170,6 +196,18 @@ mod tests {
         assert_eq!(placement.on(), ApplyOn::Inline);
         placement.took(now, SLOW, 64);
         assert_eq!(placement.on(), ApplyOn::Thread);
+    }
+
+    #[test]
+    fn one_piece_of_work_with_many_quick_commands_is_proof_however_long_their_answers_take() {
+        let mut placement = Placement::measured(HEARTBEAT);
+        let began = placement.begin_answer();
+        placement.end_answer(began.and_then(|began| began.checked_sub(HARMLESS_MAX)));
+        assert!(placement.answering >= HARMLESS_MAX);
+        // The answers have taken all of the time, however long this test waits for a processor.
+        placement.answering += Duration::from_secs(3600);
+        placement.end(Instant::now().checked_sub(HARMLESS_MAX * 2), NEEDED as usize);
+        assert_eq!((placement.on(), placement.answering), (ApplyOn::Inline, Duration::ZERO));
     }
 
     #[test]

@@ -177,7 +177,9 @@ impl<S: StateMachine> Worker<S> {
                 let mut unfinished = None;
                 self.applier.apply(&entry, |reply| {
                     if let Some(ticket) = unfinished.take().or_else(|| tickets.next().flatten()) {
+                        let began = self.placement.begin_answer();
                         unfinished = ProposalTicket::answer(ticket, entry.index, reply);
+                        self.placement.end_answer(began);
                     }
                 })
             }

@@ -59,6 +59,11 @@ impl<S: StateMachine> WorkerPort<S> {
                 worker.apply_all(works.drain(..), feedback);
                 true
             }
+            // A snapshot goes to a thread alone: from there each answer to a command before it would wake the runtime.
+            Executor::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
+                let snapshot = Work::Apply(works.split_off(works.len() - 1));
+                self.apply(works, feedback) && self.hand_over(snapshot, feedback)
+            }
             _ => self.hand_over(Work::Apply(mem::take(works)), feedback),
         }
     }
