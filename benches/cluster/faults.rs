@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate::{DefaultEngine, NodeConfig};
+use quorate::NodeConfig;
 use tokio::time::sleep;
 
 use crate::report::{header, row};
 use benches::Failure;
-use benches::clusters::{Cluster, PAYLOAD_BYTES, command};
+use benches::clusters::{Cluster, MeasuredEngine, PAYLOAD_BYTES, command};
 use benches::load::closed_loop;
 use benches::slow_disk::Slowness;
 
@@ -21,7 +21,7 @@ const CLIENTS: usize = 64;
 const AHEAD: [(&str, usize); 2] = [("applied once durable", 0), ("applied ahead", 16 << 20)];
 
 async fn running_ahead(apply_ahead_bytes_max: usize) -> Result<Cluster, Failure> {
-    Cluster::durable_with::<DefaultEngine>(
+    Cluster::durable_with::<MeasuredEngine>(
         3,
         NodeConfig::default().apply_ahead_bytes_max(apply_ahead_bytes_max),
     )

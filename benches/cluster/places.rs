@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::{ApplyOn, DefaultEngine, NodeConfig};
+use quorate::{ApplyOn, NodeConfig};
 
 use benches::Failure;
-use benches::clusters::{Cluster, PAYLOAD_BYTES};
+use benches::clusters::{Cluster, MeasuredEngine, PAYLOAD_BYTES};
 use benches::median::median;
 
 const PLACES: [Option<ApplyOn>; 3] = [None, Some(ApplyOn::Inline), Some(ApplyOn::Thread)];
@@ -16,7 +16,7 @@ pub(crate) async fn in_turns(rounds: usize, time: Duration) -> Result<(), Failur
     let mut clusters = Vec::new();
     for place in PLACES {
         let config = NodeConfig::default().apply_on(place);
-        clusters.push(Cluster::in_memory_with::<DefaultEngine>(3, config).await?);
+        clusters.push(Cluster::in_memory_with::<MeasuredEngine>(3, config).await?);
     }
     println!(
         "\n| writes, in memory: clients | default per second | inline | on a thread | default / the better one |"

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::{DefaultEngine, NodeConfig};
+use quorate::NodeConfig;
 
 use crate::plots::{Plot, Plots};
 use crate::report::{header, median_of, row};
 use benches::Failure;
-use benches::clusters::{Cluster, PAYLOAD_BYTES};
+use benches::clusters::{Cluster, MeasuredEngine, PAYLOAD_BYTES};
 use benches::median::median;
 use benches::process::memory;
 
@@ -67,7 +67,7 @@ const SHORT_BYTES: usize = 16;
 pub(crate) async fn log_length(entries: u64, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let config =
         NodeConfig::default().entry_bytes_max(1).snapshot_every_bytes(0).snapshot_every_entries(u64::MAX);
-    let cluster = Cluster::durable_with::<DefaultEngine>(3, config).await?;
+    let cluster = Cluster::durable_with::<MeasuredEngine>(3, config).await?;
     println!(
         "\n| entries of {SHORT_BYTES} bytes in the log, TCP and files, {FILLERS} clients | us per entry | all three nodes' memory, MiB |"
     );

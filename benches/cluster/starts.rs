@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use quorate::{DefaultEngine, FileLog, Node, Tcp};
+use quorate::{FileLog, Node, Tcp};
 
 use benches::Failure;
-use benches::clusters::{PAYLOAD_BYTES, command};
+use benches::clusters::{MeasuredEngine, PAYLOAD_BYTES, command};
 use benches::median::median;
 use benches::sink::Sink;
 
@@ -20,7 +20,7 @@ async fn start(dir: &Path, id: u64, addresses: &[Address]) -> Result<(Node<Sink>
     let node = Node::builder("starts", id, addresses.iter().map(|(node, _)| *node), Sink::default())
         .storage(FileLog::open(dir.join(id.to_string()))?)
         .transport(Tcp::listen(address).await?.with_peers(id, addresses.to_vec()))
-        .engine::<DefaultEngine>()
+        .engine::<MeasuredEngine>()
         .start()?;
     node.propose(command(PAYLOAD_BYTES)?).await?;
     Ok((node, begin.elapsed()))

@@ -1,14 +1,23 @@
 //! The clusters that are measured, and their commands.
 
+use std::path::Path;
 use std::time::Duration;
 
-use quorate::{DefaultEngine, Engine, FileLog, LocalNetwork, MemoryLog, Node, NodeConfig, Payload, Raw, Tcp};
+use quorate::{Engine, FileLog, LocalNetwork, MemoryLog, Node, NodeConfig, Payload, Raw, Tcp};
 use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
 
 use super::Failure;
 use super::load::{Outcome, closed_loop, open_loop};
 use super::sink::Sink;
 use super::slow_disk::{SlowDisk, Slowness};
+
+/// The engine, where nothing else is said: Raft, also if the feature of another one is on for a comparison.
+#[cfg(feature = "raft")]
+pub type MeasuredEngine = quorate::Raft;
+/// The engine, where nothing else is said.
+#[cfg(not(feature = "raft"))]
+pub type MeasuredEngine = quorate::DefaultEngine;
 
 /// The bytes of a command, where nothing else is said.
 pub const PAYLOAD_BYTES: usize = 256;
@@ -24,7 +33,7 @@ pub struct Cluster {
 impl Cluster {
     /// So many nodes in this process, in memory.
     pub async fn in_memory(count: u64) -> Result<Self, Failure> {
-        Self::in_memory_with::<DefaultEngine>(count, NodeConfig::default()).await
+        Self::in_memory_with::<MeasuredEngine>(count, NodeConfig::default()).await
     }
 
     /// The same, on this engine, with these options.
@@ -45,7 +54,7 @@ impl Cluster {
 
     /// So many nodes over TCP on the loopback with files, each batch synced; all on one disk.
     pub async fn durable(count: u64) -> Result<Self, Failure> {
-        Self::durable_with::<DefaultEngine>(count, NodeConfig::default()).await
+        Self::durable_with::<MeasuredEngine>(count, NodeConfig::default()).await
     }
 
     /// The same, on this engine, with these options.
@@ -67,6 +76,9 @@ impl Cluster {
                 .config(config.clone());
             nodes.push(node.start()?);
             disks.push(disk);
+        }
+        for id in 1..=count {
+            spare_filled(&dir.path().join(id.to_string())).await?;
         }
         Self::led(nodes, disks, dir).await
     }
@@ -147,6 +159,18 @@ impl Cluster {
             node.shutdown().await;
         }
     }
+}
+
+/// Waits until the new log in this folder has filled its next segment with zeros. It does that once, and measurements would share the disk with it.
+async fn spare_filled(folder: &Path) -> Result<(), Failure> {
+    let is_spare = |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
+    let filled = async {
+        while !std::fs::read_dir(folder)?.flatten().any(is_spare) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    };
+    timeout(Duration::from_secs(300), filled).await?
 }
 
 /// A command of so many bytes.
