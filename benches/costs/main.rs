@@ -114,6 +114,8 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
     );
     println!("|---|---|{}", "---|".repeat(CALLS.len()));
     let cluster = Cluster::durable(3).await?;
+    // The first commands are applied on a thread, which costs calls of its own.
+    cluster.writes(64, 1, PAYLOAD_BYTES, time).await?;
     for (name, clients, batch) in [
         ("one at a time", 1, 1),
         ("one at a time", 16, 1),
