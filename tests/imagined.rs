@@ -29,7 +29,7 @@ impl Imagined {
     }
 }
 
-struct Alarm(Instant, Option<(Time, Pin<Box<Sleep>>)>);
+struct VirtualTimer(Instant, Option<(Time, Pin<Box<Sleep>>)>);
 
 impl Clock for Imagined {
     fn now(&self) -> Time {
@@ -43,14 +43,14 @@ impl Clock for Imagined {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Alarm(self.begun, None))
+        Box::new(VirtualTimer(self.begun, None))
     }
 }
 
 /// Longer than any test.
 pub const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
-impl Timer for Alarm {
+impl Timer for VirtualTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
         if self.1.as_ref().is_none_or(|(set, _)| *set != deadline) {
             let at = self.0 + deadline.since(Time::ZERO).min(NEVER);

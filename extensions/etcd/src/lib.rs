@@ -58,8 +58,8 @@ mod tally;
 mod threads;
 mod timekeeping;
 mod tls;
-mod turns;
 mod watch;
+mod watch_scheduler;
 pub mod wire;
 
 pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};

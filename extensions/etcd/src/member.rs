@@ -20,7 +20,7 @@ use crate::state::{Command, Feeds, State};
 use crate::status;
 use crate::tally::Tally;
 use crate::threads::Threads;
-use crate::turns::Turns;
+use crate::watch_scheduler::WatchScheduler;
 use crate::wire::ResponseHeader;
 
 /// The version of etcd whose behaviour this is, in the form in which clients compare versions. Kubernetes asks servers from 3.5.13 on for
@@ -47,7 +47,7 @@ struct Shared {
     searches: Threads,
     listed_keys: Arc<Semaphore>,
     watcher_bytes: Arc<Semaphore>,
-    turns: Turns,
+    watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
@@ -62,8 +62,8 @@ impl Member {
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
         let (cluster_id, status) = (number_of(&[node.cluster().as_str()]), node.watch());
         let standing = standing::of(status.clone(), config.election_timeout.saturating_mul(3));
-        let (turns, wake_in_turns) = Turns::new();
-        tokio::spawn(node.supervise("the queue of watch streams", wake_in_turns));
+        let (watch_scheduler, wake_in_turns) = WatchScheduler::new();
+        tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_turns));
         let shared = Shared {
             node,
             feeds,
@@ -72,7 +72,7 @@ impl Member {
             searches: Threads::default(),
             listed_keys: Arc::new(Semaphore::new(LISTED_KEYS_MAX)),
             watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
-            turns,
+            watch_scheduler,
             token_lifetime: config.token_lifetime,
             cluster_id,
             status,
@@ -132,8 +132,8 @@ impl Member {
         self.shared.watcher_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
 
-    pub(crate) fn turns(&self) -> &Turns {
-        &self.shared.turns
+    pub(crate) fn watch_scheduler(&self) -> &WatchScheduler {
+        &self.shared.watch_scheduler
     }
 
     pub(crate) fn token_lifetime(&self) -> Duration {

@@ -19,7 +19,7 @@ const ORDER: &str =
 const BOUNDED: &str = "Transport promise 3 (Bounded)";
 const LANES: &str = "Transport promise 4 (Lanes)";
 const STRANGERS: &str = "Transport promise 5 (Strangers are refused)";
-const UNKNOWN_PEER: &str = "Transport::send (an unknown peer is told)";
+const UNKNOWN_PEER: &str = "Transport::send (a frame for an unknown peer is refused)";
 
 /// What a queue may take at most before it is called unbounded.
 const QUEUE_BYTES_MAX: usize = 1 << 30;

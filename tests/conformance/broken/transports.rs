@@ -112,7 +112,7 @@ async fn each_is_reported_by_its_promise() {
         (Flaw::OneLane, "Transport promise 4 (Lanes)"),
         (Flaw::TakesStrangers, "Transport promise 5 (Strangers are refused)"),
         (Flaw::RefusesInSilence, "Transport promise 5 (Strangers are refused)"),
-        (Flaw::KnowsEverybody, "Transport::send (an unknown peer is told)"),
+        (Flaw::KnowsEverybody, "Transport::send (a frame for an unknown peer is refused)"),
     ];
     for (flaw, promise) in flaws {
         let meddled = |inner| Meddled { inner, flaw, arrivals: 0, held: VecDeque::new() };

@@ -1,23 +1,23 @@
 //! [`Accounts`]: users with their passwords and roles, and what the roles permit. They are replicated, so all members check alike.
 
+mod account_list;
 mod change;
 mod check;
 mod hidden;
 mod ranges;
 mod refusal;
-mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use account_list::AccountList;
 pub use change::AccountChange;
 pub use check::Caller;
 pub use hidden::Hidden;
 use ranges::Ranges;
 pub use refusal::AccountRefusal;
-pub(crate) use roster::Roster;
 
 /// The user that administers the others, and the role that permits everything.
 pub(crate) const ROOT: &str = "root";

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::bolt::Bucket;
 use super::schema::{self, Lease, Place, Role, User};
-use crate::accounts::{Access, Accounts, Roster};
+use crate::accounts::{Access, AccountList, Accounts};
 use crate::member::signed;
 use crate::wire::permission::Type;
 use crate::wire::{KeyValue, Permission, UserAddOptions};
@@ -26,7 +26,7 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn of(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
-        let (contents, roster) = (store.contents(), accounts.roster());
+        let (contents, account_list) = (store.contents(), accounts.account_list());
         let compacted = Place { revision: contents.compacted(), ..Place::default() };
         let compactions = schema::COMPACTIONS.into_iter().filter(|_| compacted.revision > Revision::ZERO);
         let auth = vec![
@@ -37,8 +37,8 @@ impl Database {
             (schema::META, compactions.map(|key| entry(key, compacted.encode())).collect()),
             (schema::LEASES, leases(store)),
             (schema::AUTH, auth),
-            (schema::USERS, users(&roster)),
-            (schema::ROLES, roles(&roster)),
+            (schema::USERS, users(&account_list)),
+            (schema::ROLES, roles(&account_list)),
             (schema::CLUSTER, vec![entry(schema::CLUSTER_NAME, cluster.to_owned())]),
         ];
         others.extend(schema::OF_MEMBERS.map(|name| (name, Vec::new())));
@@ -60,7 +60,7 @@ fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
 }
 
 /// The changes at their places. etcd's tools take the revision from the last one: if an imported store has no change at its newest
-/// revision, the delete of a key without a name stands in.
+/// revision, the delete of a key without a name takes its place.
 fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
     let mut last = Place { revision: Revision::FIRST, ..Place::default() };
     iter::from_fn(move || {
@@ -100,8 +100,8 @@ fn leases(store: &Store) -> Vec<Entry> {
     leases
 }
 
-fn users(roster: &Roster) -> Vec<Entry> {
-    let users = roster.users.iter().map(|(name, (password, roles))| {
+fn users(account_list: &AccountList) -> Vec<Entry> {
+    let users = account_list.users.iter().map(|(name, (password, roles))| {
         let user = User {
             name: name.clone(),
             password: password.clone().map(|hash| hash.0).unwrap_or_default(),
@@ -113,8 +113,8 @@ fn users(roster: &Roster) -> Vec<Entry> {
     users.collect()
 }
 
-fn roles(roster: &Roster) -> Vec<Entry> {
-    let roles = roster.roles.iter().map(|(name, permitted)| {
+fn roles(account_list: &AccountList) -> Vec<Entry> {
+    let roles = account_list.roles.iter().map(|(name, permitted)| {
         let permissions = permitted.iter().map(|((key, range_end), access)| {
             let kind = match access {
                 Access::Read => Type::Read,

@@ -63,7 +63,7 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     Ok(notes)
 }
 
-/// The hash of the first so many bytes. If one stands behind them, it must be the same.
+/// The hash of the first so many bytes. If one follows them, it must be the same.
 fn hash(file: &mut (impl Read + Seek), bytes: u64, is_stated: bool) -> io::Result<[u8; 32]> {
     let (mut hash, mut buffer, mut left) = (Sha256::new(), vec![0; bytes.min(READ_BYTES) as usize], bytes);
     file.rewind()?;

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::bolt::Reader;
 use super::schema::{self, Lease, Place, Role, User};
 use super::{damaged, foreign, unfit};
-use crate::accounts::{Access, Accounts, Hidden, Roster};
+use crate::accounts::{Access, AccountList, Accounts, Hidden};
 use crate::state::State;
 use crate::wire;
 use crate::wire::permission::Type;
@@ -117,7 +117,7 @@ fn accounts(
     hash: &[u8],
     notes: &mut Vec<String>,
 ) -> io::Result<Accounts> {
-    let (mut is_enabled, mut revision, mut roster) = (false, 0, Roster::default());
+    let (mut is_enabled, mut revision, mut account_list) = (false, 0, AccountList::default());
     reader.read(schema::AUTH, |key, value| {
         let unreadable = || damaged("the state of authentication cannot be read");
         match (key, value) {
@@ -137,7 +137,9 @@ fn accounts(
         key.update(record);
         let User { name, password, roles, options } = decode("a user", record)?;
         let has_password = !password.is_empty() && !options.is_some_and(|options| options.no_password);
-        roster.users.insert(name, (has_password.then_some(Hidden(password)), roles.into_iter().collect()));
+        account_list
+            .users
+            .insert(name, (has_password.then_some(Hidden(password)), roles.into_iter().collect()));
         Ok(())
     })?;
     reader.read(schema::ROLES, |_, record| {
@@ -155,15 +157,15 @@ fn accounts(
                 *listed = Access::ReadWrite;
             }
         }
-        roster.roles.insert(name, permitted);
+        account_list.roles.insert(name, permitted);
         Ok(())
     })?;
-    if is_enabled && roster.users.values().all(|(password, _)| password.is_none()) {
+    if is_enabled && account_list.users.values().all(|(password, _)| password.is_none()) {
         let note = "no user has a password, so the key of tokens can be guessed; before one gets a password, make a \
                     new key with `etcdctl auth disable` and `etcdctl auth enable`";
         notes.push(note.to_owned());
     }
     let key = is_enabled.then(|| Hidden(<[u8; 32]>::from(key.finalize())));
-    Accounts::of(roster, revision, key)
+    Accounts::of(account_list, revision, key)
         .map_err(|_| damaged("requests need a user, but there is no user root with the role root"))
 }

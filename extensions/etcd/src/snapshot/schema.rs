@@ -33,7 +33,7 @@ pub(super) const CLUSTER: &str = "cluster";
 /// The name of the cluster, by which a restore refuses to give it to the new one. etcd ignores this key.
 pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
 
-/// Where a change stands in the history: `revision: i64  '_'  step: i64`, big-endian, and a `t` behind that of a delete (a tombstone).
+/// The position of a change in the history: `revision: i64  '_'  step: i64`, big-endian, and a `t` behind that of a delete (a tombstone).
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Place {
     pub(super) revision: Revision,

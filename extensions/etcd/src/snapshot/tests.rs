@@ -90,7 +90,7 @@ fn a_state_comes_back_with_history_leases_and_accounts() {
         for lease in state.store.leases() {
             assert_eq!(back.store.lease(lease).unwrap().keys, state.store.lease(lease).unwrap().keys);
         }
-        assert_eq!(back.accounts.roster(), state.accounts.roster());
+        assert_eq!(back.accounts.account_list(), state.accounts.account_list());
         assert_eq!((back.accounts.revision(), back.accounts.is_enabled()), (state.accounts.revision(), true));
     }
     let empty = imported(&database(&State::default())).unwrap().state;

@@ -19,10 +19,10 @@ use crate::kv::key_range;
 use crate::member::{Member, signed};
 use crate::standing::Standing;
 use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
-use crate::turns::Turn;
 use crate::watch::answer::Answer;
 use crate::watch::feed::{Notice, Wish};
 use crate::watch::watchers::Watchers;
+use crate::watch_scheduler::ScheduledWaker;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
@@ -41,7 +41,7 @@ pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
     watchers: Watchers,
-    turn: Turn,
+    waker: ScheduledWaker,
     /// The accounts, whenever they change.
     accounts: BoxStream<'static, Arc<Accounts>>,
     answers: VecDeque<Answer>,
@@ -69,7 +69,7 @@ impl WatchStream {
             Some((now, accounts))
         });
         Self {
-            turn: member.turns().join(),
+            waker: member.watch_scheduler().join(),
             member,
             requests: Some(requests),
             watchers: Watchers::default(),
@@ -239,7 +239,7 @@ impl Stream for WatchStream {
                     Poll::Pending => {}
                 }
             }
-            let notice = this.watchers.poll_next(&mut this.turn.context(cx, this.watchers.len()));
+            let notice = this.watchers.poll_next(&mut this.waker.context(cx, this.watchers.len()));
             // Only now: a client that has lost a permission sees nothing that happened later.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);

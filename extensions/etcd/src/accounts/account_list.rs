@@ -1,4 +1,4 @@
-//! [`Roster`]: all users and roles at once, as a snapshot in etcd's format holds them.
+//! [`AccountList`]: all users and roles at once, as a snapshot in etcd's format holds them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,31 +6,32 @@ use crate::accounts::{AccountRefusal, Accounts, Hidden, Role, User};
 
 /// All users and roles, by their names.
 #[derive(PartialEq, Eq, Default, Debug)]
-pub(crate) struct Roster {
+pub(crate) struct AccountList {
     /// The hash of each one's password, and its roles.
     pub(crate) users: BTreeMap<String, (Option<Hidden<String>>, BTreeSet<String>)>,
     pub(crate) roles: BTreeMap<String, Role>,
 }
 
 impl Accounts {
-    pub(crate) fn roster(&self) -> Roster {
+    pub(crate) fn account_list(&self) -> AccountList {
         let users =
             self.users.iter().map(|(name, user)| (name.clone(), (user.password.clone(), user.roles.clone())));
-        Roster { users: users.collect(), roles: self.roles.clone() }
+        AccountList { users: users.collect(), roles: self.roles.clone() }
     }
 
     /// Accounts at this revision at least. With a key, requests need one, and then there must be an administrator.
     pub(crate) fn of(
-        roster: Roster,
+        account_list: AccountList,
         revision: u64,
         key: Option<Hidden<[u8; 32]>>,
     ) -> Result<Self, AccountRefusal> {
         // Snapshots leave out accounts of revision 1.
-        let revision = revision.max(if roster == Roster::default() { 1 } else { 2 });
-        let users = roster.users.into_iter().map(|(name, (password, roles))| {
+        let revision = revision.max(if account_list == AccountList::default() { 1 } else { 2 });
+        let users = account_list.users.into_iter().map(|(name, (password, roles))| {
             (name, User { password, since: revision, roles, ..User::default() })
         });
-        let mut accounts = Self { revision, users: users.collect(), roles: roster.roles, ..Self::default() };
+        let mut accounts =
+            Self { revision, users: users.collect(), roles: account_list.roles, ..Self::default() };
         if let Some(key) = key {
             accounts.enable(key)?;
         }

@@ -1,4 +1,4 @@
-//! [`Turns`]: streams with new events take turns with the member's other work.
+//! [`WatchScheduler`]: streams with new events take turns with the member's other work.
 //!
 //! One change may concern thousands of streams. If all were woken at once, every request would wait until each had sent a message with a
 //! few events. So a few are woken in each turn of the runtime. Requests go on in between, and streams at the back send more events at once.
@@ -15,26 +15,26 @@ use tokio::task::yield_now;
 const WATCHERS_PER_TURN: usize = 32;
 
 /// The queue of streams with new events. Each is in it once at most.
-pub(crate) struct Turns(UnboundedSender<Arc<Place>>);
+pub(crate) struct WatchScheduler(UnboundedSender<Arc<QueuedStream>>);
 
-/// A stream's means to wait for its turn.
-pub(crate) struct Turn {
-    place: Arc<Place>,
+/// Wakes one stream when it is its turn.
+pub(crate) struct ScheduledWaker {
+    stream: Arc<QueuedStream>,
     /// The same, as a source of events takes it.
     waker: Waker,
 }
 
-struct Place {
+struct QueuedStream {
     task: AtomicWaker,
     is_queued: AtomicBool,
     watchers: AtomicUsize,
     queue: UnboundedSender<Arc<Self>>,
 }
 
-impl Turns {
+impl WatchScheduler {
     /// The queue, and the task that wakes its streams. That ends with the queue and its last stream.
     pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
-        let (queue, mut queued) = unbounded_channel::<Arc<Place>>();
+        let (queue, mut queued) = unbounded_channel::<Arc<QueuedStream>>();
         let wake_in_turns = async move {
             while let Some(first) = queued.recv().await {
                 let mut woken = first.take_turn();
@@ -50,23 +50,23 @@ impl Turns {
     }
 
     /// For one more stream.
-    pub(crate) fn join(&self) -> Turn {
+    pub(crate) fn join(&self) -> ScheduledWaker {
         let (task, is_queued, watchers) = Default::default();
-        let place = Arc::new(Place { task, is_queued, watchers, queue: self.0.clone() });
-        Turn { waker: place.clone().into(), place }
+        let stream = Arc::new(QueuedStream { task, is_queued, watchers, queue: self.0.clone() });
+        ScheduledWaker { waker: stream.clone().into(), stream }
     }
 }
 
-impl Turn {
+impl ScheduledWaker {
     /// A context that wakes this task when it is the turn of its stream, which has so many watchers.
     pub(crate) fn context(&self, task: &Context<'_>, watchers: usize) -> Context<'_> {
-        self.place.watchers.store(watchers, Ordering::Relaxed);
-        self.place.task.register(task.waker());
+        self.stream.watchers.store(watchers, Ordering::Relaxed);
+        self.stream.task.register(task.waker());
         Context::from_waker(&self.waker)
     }
 }
 
-impl Place {
+impl QueuedStream {
     /// Wakes the stream, and returns for how many watchers it counts.
     fn take_turn(&self) -> usize {
         self.is_queued.store(false, Ordering::SeqCst);
@@ -75,7 +75,7 @@ impl Place {
     }
 }
 
-impl Wake for Place {
+impl Wake for QueuedStream {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -107,11 +107,11 @@ mod tests {
     #[test]
     fn streams_are_woken_a_few_at_a_time_in_their_order_and_again_for_later_events() {
         const STREAMS_PER_TURN: usize = WATCHERS_PER_TURN / 4;
-        let (turns, wake_in_turns) = Turns::new();
+        let (scheduler, wake_in_turns) = WatchScheduler::new();
         let mut wake_in_turns = pin!(wake_in_turns);
         let streams: Vec<_> =
-            (0..=STREAMS_PER_TURN).map(|_| (turns.join(), Arc::<Task>::default())).collect();
-        let event_for = |(turn, task): &(Turn, Arc<Task>)| {
+            (0..=STREAMS_PER_TURN).map(|_| (scheduler.join(), Arc::<Task>::default())).collect();
+        let event_for = |(turn, task): &(ScheduledWaker, Arc<Task>)| {
             turn.context(&Context::from_waker(&task.clone().into()), 4).waker().wake_by_ref();
         };
         let mut next_turn = || {
