@@ -17,7 +17,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use tokio::runtime::Handle;
 
 use benches::Failure;
 use benches::ceiling::Ceiling;
@@ -160,7 +159,7 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::durable(3).await?;
     let ceiling =
-        std::sync::Arc::new(Ceiling::start(dir.path(), [Handle::current(), Handle::current()]).await?);
+        std::sync::Arc::new(Ceiling::start(dir.path()).await?);
     println!(
         "\n| writes, TCP and files: clients | per second | p50 | p99 | p99.9 ms | p50 / sync | ceiling per second | share of it | its p50 / sync | its p99 / p50 |"
     );

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::mpsc as threads;
@@ -14,7 +15,6 @@ use std::thread;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -48,20 +48,23 @@ pub struct Ceiling {
 }
 
 impl Ceiling {
-    /// Starts three nodes with files in this folder: the leader on the current runtime, the followers on those given.
-    pub async fn start(dir: &Path, runtimes: [Handle; 2]) -> io::Result<Self> {
+    /// Starts three nodes on the current runtime, with files in this folder.
+    pub async fn start(dir: &Path) -> io::Result<Self> {
+        let ((one, first), (other, second)) = (follower(dir, 1).await?, follower(dir, 2).await?);
+        let mut ceiling = Self::leading(dir, [one, other]).await?;
+        ceiling.tasks.extend([first, second]);
+        Ok(ceiling)
+    }
+
+    /// Starts the leader of the [`follower`]s at these addresses.
+    pub async fn leading(dir: &Path, addresses: [SocketAddr; 2]) -> io::Result<Self> {
         let (proposals, intake) = mpsc::unbounded_channel();
         let (news, hears) = mpsc::unbounded_channel();
         let mut tasks = Vec::new();
         let mut followers = Vec::new();
-        for (follower, runtime) in (1..).zip(runtimes) {
-            let listener = TcpListener::bind("127.0.0.1:0").await?;
-            let socket = TcpStream::connect(listener.local_addr()?).await?;
-            let (accepted, _) = listener.accept().await?;
+        for (follower, address) in (1..).zip(addresses) {
+            let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
-            accepted.set_nodelay(true)?;
-            let file = zeros(&dir.join(format!("{follower}")))?;
-            tasks.push(runtime.spawn(follow(accepted.into_std()?, file)));
             let (reader, mut writer) = socket.into_split();
             let (frames, mut queue) = mpsc::unbounded_channel::<Vec<u8>>();
             tasks.push(tokio::spawn(async move {
@@ -128,9 +131,17 @@ fn disk(file: File, durable: impl Fn(u64) + Send + 'static) -> threads::Sender<B
     sender
 }
 
+/// Starts follower 1 or 2, with its file in this folder. Its task ends when the leader leaves.
+pub async fn follower(dir: &Path, id: usize) -> io::Result<(SocketAddr, JoinHandle<io::Result<()>>)> {
+    let (listener, file) = (TcpListener::bind("127.0.0.1:0").await?, zeros(&dir.join(id.to_string()))?);
+    Ok((listener.local_addr()?, tokio::spawn(follow(listener, file))))
+}
+
 /// Takes in frames, and acknowledges what its disk has.
-async fn follow(socket: std::net::TcpStream, file: File) -> io::Result<()> {
-    let (reader, mut writer) = TcpStream::from_std(socket)?.into_split();
+async fn follow(listener: TcpListener, file: File) -> io::Result<()> {
+    let (socket, _) = listener.accept().await?;
+    socket.set_nodelay(true)?;
+    let (reader, mut writer) = socket.into_split();
     let (synced, mut acks) = mpsc::unbounded_channel();
     let disk = disk(file, move |last| {
         // The follower may have stopped meanwhile.

@@ -85,10 +85,14 @@ fn measure<C: Client + Send + Sync + 'static>(
 }
 
 fn main() -> Result<(), Failure> {
+    if std::env::args_os().nth(1).is_some_and(|first| first == relay::NODE) {
+        return relay::Node::parse_from(std::env::args_os().skip(1)).run();
+    }
     let options = Options::parse();
     let time = Duration::from_secs_f64(options.seconds);
     let folder = tempfile::tempdir()?;
-    let relay = [relay::start(folder.path())?.to_string()];
+    let processes = relay::Relay::start(folder.path())?;
+    let relay = [processes.address.to_string()];
     let alone = Vec::from_iter(options.alone);
     let run = |contestant: usize, clients: usize, request: Request| match contestant {
         ETCD => measure::<etcd::Connection>(&options.etcd, clients, time, request),
