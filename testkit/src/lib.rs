@@ -30,6 +30,7 @@ pub mod checkers;
 mod cluster;
 pub mod conformance;
 pub mod linearizability;
+mod model;
 pub mod protocol;
 mod random;
 pub mod recording;

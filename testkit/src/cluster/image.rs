@@ -3,33 +3,34 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use consensus_api::{Batch, Entry, Index, LogSummary, Op};
+use consensus_api::{Batch, Entry, Index, LogSummary};
 
-/// What a log holds.
+use crate::model::Model;
+
+/// What a log holds, with the summary that a storage would report of it.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Image {
     outline: LogSummary,
-    entries: BTreeMap<Index, Entry>,
+    model: Model,
 }
 
 impl Image {
     /// What a storage reports.
     pub(crate) fn of(outline: LogSummary, entries: Vec<Entry>) -> Self {
-        Self { outline, entries: entries.into_iter().map(|entry| (entry.index, entry)).collect() }
+        let LogSummary { compacted, compacted_generation, watermark, .. } = outline;
+        let (hard_state, snapshot) = (outline.hard_state.clone(), outline.snapshot.clone());
+        let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
+        Self {
+            outline,
+            model: Model { entries, hard_state, snapshot, compacted, compacted_generation, watermark },
+        }
     }
 
     /// Takes a batch into account.
     pub fn write(&mut self, batch: Batch) {
-        batch.into_ops().for_each(|op| self.apply(op));
-    }
-
-    fn apply(&mut self, op: Op) {
-        self.outline.replay(&op);
-        match op {
-            Op::Put(entry) => drop(self.entries.insert(entry.index, entry)),
-            Op::TruncateFrom(from) => drop(self.entries.split_off(&from)),
-            Op::Compact { upto, .. } => self.entries = self.entries.split_off(&upto.next()),
-            Op::HardState(_) | Op::SnapshotMark(_) | Op::Watermark(_) => {}
+        for op in batch.ops() {
+            self.outline.replay(op);
+            self.model.write(op);
         }
     }
 
@@ -40,7 +41,7 @@ impl Image {
             bytes += entry.record_len();
             first || bytes <= bytes_max
         };
-        self.entries.range(range).take_while(fits).map(|(_, entry)| entry.clone()).collect()
+        self.entries().range(range).take_while(fits).map(|(_, entry)| entry.clone()).collect()
     }
 
     /// Whether both hold the same, save for hints.
@@ -50,12 +51,12 @@ impl Image {
             outline.watermark = Index::ZERO;
             outline
         };
-        self.entries == other.entries && without_hints(self) == without_hints(other)
+        self.entries() == other.entries() && without_hints(self) == without_hints(other)
     }
 
     /// Whether it holds this entry: in the log, or in a snapshot that covers it.
     pub(crate) fn covers(&self, index: Index, essence: (u32, u64)) -> bool {
-        let in_log = self.entries.get(&index).is_some_and(|entry| super::essence(entry) == essence);
+        let in_log = self.entries().get(&index).is_some_and(|entry| super::essence(entry) == essence);
         in_log || self.outline.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
     }
 
@@ -66,6 +67,6 @@ impl Image {
 
     /// Its entries.
     pub fn entries(&self) -> &BTreeMap<Index, Entry> {
-        &self.entries
+        &self.model.entries
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, LogSummary, StoreId, WriteSeq};
 
 use super::log_storage::ORDERED;
-use super::model::Model;
 use super::waiting::{wait, wait_up_to};
 use super::workload::identity;
 use super::{Broken, require};
+use crate::model::Model;
 
 /// How far the numbers of two batches are apart. They need not be neighbours.
 const SEQ_STEP: u64 = 3;

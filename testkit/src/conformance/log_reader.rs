@@ -7,8 +7,8 @@ use consensus_api::{Batch, Entry, Index, LogStorage, Op};
 
 use super::Broken;
 use super::driven_log::{Driven, read};
-use super::model::Model;
 use super::workload::{entry, puts};
+use crate::model::Model;
 
 const WHOLE_BATCHES: &str = "LogReader promise 1 (whole batches)";
 const BYTES_MAX: &str = "LogReader::read (bytes_max)";

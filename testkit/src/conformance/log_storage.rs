@@ -10,9 +10,9 @@ use consensus_api::{
 
 use super::driven_log::{Driven, LogLocation};
 use super::log_reader::{bytes_max, whole_batches};
-use super::model::Model;
 use super::workload::{batches, entry, generation, identity, mark, puts};
 use super::{Broken, require};
+use crate::model::Model;
 
 pub(crate) const ATOMIC: &str = "LogStorage promise 1 (Atomic)";
 pub(crate) const DURABLE: &str = "LogStorage promise 2 (Durable)";

@@ -56,7 +56,6 @@ mod driven_log;
 pub mod engine;
 pub mod log_reader;
 pub mod log_storage;
-mod model;
 pub mod snapshot_storage;
 pub mod state_machine;
 pub mod transport;
@@ -68,8 +67,8 @@ use std::fmt;
 
 use consensus_api::{Engine, LogStorage, StateMachine, Transport};
 
+pub use crate::model::Model;
 pub use crashes::{crashes, crashing_log_storage};
-pub use model::Model;
 
 /// A promise was broken.
 #[derive(Clone, PartialEq, Eq, Debug)]

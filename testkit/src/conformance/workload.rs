@@ -6,8 +6,8 @@ use consensus_api::{
     LogTime, Membership, NodeId, Op, ProposalId, SnapshotMark, StoreId,
 };
 
-use super::model::Model;
 use crate::Random;
+use crate::model::Model;
 
 /// The node whose log it is.
 pub(crate) fn identity() -> Identity {

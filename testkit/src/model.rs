@@ -1,5 +1,4 @@
-//! [`Model`]: what a log must hold, as a simple model. It shares no code with the storages or with
-//! [`LogSummary`](consensus_api::LogSummary), which it is compared with.
+//! [`Model`]: what a log must hold, as a simple model. It shares no code with the storages or with [`LogSummary`], which it is compared with.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,7 +16,7 @@ use consensus_api::{Entry, EntryKind, Generation, Index, LogSummary, Op, Snapsho
 /// let model = Model::of(&[put(1), put(2), Op::TruncateFrom(Index(2))]);
 /// assert_eq!(model.last(), Index(1));
 /// ```
-#[derive(Clone, PartialEq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Model {
     /// The entries, by their index.
     pub entries: BTreeMap<Index, Entry>,
@@ -45,12 +44,12 @@ impl Model {
     pub fn write(&mut self, op: &Op) {
         match op {
             Op::HardState(bytes) => self.hard_state = Some(bytes.clone()),
-            Op::TruncateFrom(from) => self.entries.retain(|index, _| index < from),
+            Op::TruncateFrom(from) => drop(self.entries.split_off(from)),
             Op::Put(entry) if entry.index <= self.compacted => {}
             Op::Put(entry) => drop(self.entries.insert(entry.index, entry.clone())),
             Op::Compact { upto, .. } if *upto <= self.compacted => {}
             Op::Compact { upto, generation } => {
-                self.entries.retain(|index, _| index > upto);
+                self.entries = self.entries.split_off(&upto.next());
                 (self.compacted, self.compacted_generation) = (*upto, *generation);
             }
             Op::SnapshotMark(mark) => self.snapshot = Some(mark.clone()),
