@@ -154,11 +154,11 @@ async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
             let config = config.choose(&mut |option, _| (option == name).then_some(value));
             let (writes, frames) = (done.clone(), done.clone());
-            let log = Watched(MemoryLog::new(), move || {
+            let log = Watched(MemoryLog::new(), move |_: &_| {
                 writes.fetch_add(1, Ordering::Relaxed);
                 Ok(())
             });
-            let transport = Watched(network.transport(id), move |_| {
+            let transport = Watched(network.transport(id), move |_, _: &_| {
                 frames.fetch_add(1, Ordering::Relaxed);
             });
             nodes.push(Registers::start(config, log, transport, clock.clone()).await.unwrap());

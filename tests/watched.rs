@@ -13,7 +13,7 @@ pub struct Watched<T, F>(pub T, pub F);
 impl<L, F> LogStorage for Watched<L, F>
 where
     L: LogStorage,
-    F: FnMut() -> Result<(), StorageError> + Send + 'static,
+    F: FnMut(&Batch) -> Result<(), StorageError> + Send + 'static,
 {
     type Reader = L::Reader;
 
@@ -22,7 +22,7 @@ where
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.1()?;
+        self.1(&batch)?;
         self.0.submit(seq, batch)
     }
 
@@ -43,13 +43,13 @@ where
     }
 }
 
-impl<T: Transport, F: FnMut(Lane) + Send + 'static> Transport for Watched<T, F> {
+impl<T: Transport, F: FnMut(Lane, &Frame) + Send + 'static> Transport for Watched<T, F> {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         self.0.attach(identity)
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.1(lane);
+        self.1(lane, &frame);
         self.0.send(to, lane, frame)
     }
 

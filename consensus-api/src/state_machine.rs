@@ -120,7 +120,8 @@ pub trait StateMachine: Send + 'static {
     /// that is quick, and answers few clients several times as fast. `snapshot_with_serde!(nonblocking)` does so.
     ///
     /// On the node's task, code that waits for tokio panics or hangs. Elections happen if a rare command takes longer than the followers
-    /// wait for their leader: then return `true`.
+    /// wait for their leader: then return `true`. A state machine that begins with `false` is asked again after each batch of commands or
+    /// reads, so the answer may depend on the size of the state.
     fn may_block(&self) -> bool {
         true
     }

@@ -300,7 +300,7 @@ pub(crate) async fn what_an_interrupted_restore_left_is_not_begun_with<E: Engine
     let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
     let log = || FileLog::open(dir.path()).unwrap();
     // The machine dies after the snapshot was stored, and before the log begins with it.
-    let dies = || {
+    let dies = |_: &_| {
         let source = Arc::new(io::Error::other("the machine dies"));
         Err(StorageError::Io { what: "cannot write", path: "log".into(), source })
     };

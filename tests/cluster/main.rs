@@ -107,10 +107,12 @@ macro_rules! all_chapters {
             placement {
                 a_quick_state_machine_runs_on_the_task_until_a_command_is_slow,
                 a_state_machine_stays_on_its_thread_if_that_is_set,
+                a_state_machine_is_on_a_thread_while_it_says_that_it_may_block,
                 a_snapshot_takes_no_command_along_to_its_thread,
             }
             submission {
                 entries_are_sent_before_the_thread_of_the_log_is_woken needs Leader,
+                writes_of_several_turns_share_an_entry,
             }
             status {
                 the_last_change_shows_at_once,

@@ -1,5 +1,6 @@
 //! Where a state machine runs: on the node's task while it is quick, otherwise on a thread.
 
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use crate::endings::PATIENCE;
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sleeper(u64);
 
+/// The counts at which it may block.
+const BLOCKING: Range<u64> = 1 << 40..(1 << 40) + 1000;
+
 impl StateMachine for Sleeper {
     type Command = u64;
     /// The count, and the thread that did it.
@@ -27,11 +31,19 @@ impl StateMachine for Sleeper {
         (self.0, format!("{:?}", thread::current().id()))
     }
 
-    snapshot_with_serde!(nonblocking);
+    fn may_block(&self) -> bool {
+        BLOCKING.contains(&self.0)
+    }
+
+    snapshot_with_serde!();
 }
 
 fn sleeper<E: Engine>(config: NodeConfig) -> Node<Sleeper> {
-    Node::builder("sleeper", 1, [1], Sleeper::default())
+    start::<E>(Sleeper::default(), config)
+}
+
+fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
+    Node::builder("sleeper", 1, [1], sleeper)
         .storage(MemoryLog::new())
         .transport(LocalNetwork::new().transport(1))
         .engine::<E>()
@@ -82,6 +94,15 @@ pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine
     for count in 2..3000 {
         assert_eq!(node.propose(0).await, Ok((count, first.clone())));
     }
+}
+
+pub(crate) async fn a_state_machine_is_on_a_thread_while_it_says_that_it_may_block<E: Engine>() {
+    let node = start::<E>(Sleeper(BLOCKING.start - 1), NodeConfig::default());
+    let here = format!("{:?}", thread::current().id());
+    for _ in BLOCKING {
+        assert_ne!(node.propose(0).await.unwrap().1, here);
+    }
+    comes_here(&node).await;
 }
 
 pub(crate) async fn a_snapshot_takes_no_command_along_to_its_thread<E: Engine>() {

@@ -73,7 +73,7 @@ impl Cluster {
         let at = id as usize - 1;
         let (network, cut) = (self.network.clone(), self.cut.clone());
         let (pieces, pieces_max) = (self.pieces[at].clone(), self.pieces_max[at].clone());
-        let transport = Watched(self.network.transport(id), move |lane: Lane| {
+        let transport = Watched(self.network.transport(id), move |lane: Lane, _: &_| {
             if lane == Lane::Bulk
                 && pieces.fetch_add(1, Ordering::SeqCst) >= pieces_max.load(Ordering::SeqCst)
             {

@@ -1,14 +1,14 @@
-//! In which order a leader's entry goes to its followers and to its own log.
+//! When writes become an entry, and in which order that goes to the followers and to the leader's own log.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 
+use futures::future::try_join_all;
 use quorate::{
-    ApplyContext, Arrival, Batch, Engine, FileLog, Frame, Identity, Lane, LocalNetwork, LogStorage, Node,
-    NodeId, Recovered, SendError, SnapshotStorage, StateMachine, StorageError, Transport, TransportError,
-    WriteSeq, snapshot_with_serde,
+    ApplyContext, Batch, Engine, FileLog, Frame, LocalNetwork, Node, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::watched::Watched;
 
 /// Longer than any message or batch without a command.
 const COMMAND_BYTES: usize = 4096;
@@ -25,61 +25,23 @@ impl StateMachine for Sink {
     snapshot_with_serde!();
 }
 
-/// A log or a transport that notes what happens to commands. The transport sends from a task of its own, as that over TCP does.
-struct Noting<T>(T, Arc<Mutex<Vec<&'static str>>>);
-
-impl<L: LogStorage> LogStorage for Noting<L> {
-    type Reader = L::Reader;
-
-    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        self.0.attach(identity)
-    }
-
-    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.1.lock().unwrap().extend((batch.entry_bytes() > COMMAND_BYTES).then_some("submitted"));
-        self.0.submit(seq, batch)
-    }
-
-    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        self.0.poll_durable(cx)
-    }
-
-    fn reader(&self) -> L::Reader {
-        self.0.reader()
-    }
-
-    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        self.0.snapshots()
-    }
-}
-
-impl<T: Transport> Transport for Noting<T> {
-    fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
-        self.0.attach(identity)
-    }
-
-    fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let (notes, has_command) = (self.1.clone(), frame.len() > COMMAND_BYTES);
-        tokio::spawn(async move { notes.lock().unwrap().extend(has_command.then_some("sent")) });
-        self.0.send(to, lane, frame)
-    }
-
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
-        self.0.poll_arrival(cx)
-    }
-
-    fn frame_bytes_max(&self) -> usize {
-        self.0.frame_bytes_max()
-    }
-}
-
 pub(crate) async fn entries_are_sent_before_the_thread_of_the_log_is_woken<E: Engine>() {
     let (folder, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
     let members = [1, 2].map(|id| {
         let notes = Arc::<Mutex<Vec<_>>>::default();
+        let (writes, frames) = (notes.clone(), notes.clone());
+        let note_write = move |batch: &Batch| {
+            writes.lock().unwrap().extend((batch.entry_bytes() > COMMAND_BYTES).then_some("submitted"));
+            Ok(())
+        };
+        // From a task of its own, as the transport over TCP sends.
+        let note_frame = move |_, frame: &Frame| {
+            let (frames, has_command) = (frames.clone(), frame.len() > COMMAND_BYTES);
+            tokio::spawn(async move { frames.lock().unwrap().extend(has_command.then_some("sent")) });
+        };
         let node = Node::builder("order", id, [1, 2], Sink)
-            .storage(Noting(FileLog::open(folder.path().join(id.to_string())).unwrap(), notes.clone()))
-            .transport(Noting(network.transport(id), notes.clone()));
+            .storage(Watched(FileLog::open(folder.path().join(id.to_string())).unwrap(), note_write))
+            .transport(Watched(network.transport(id), note_frame));
         (node.engine::<E>().start().unwrap(), notes)
     });
     let leader = members[0].0.wait_for_leader().await.unwrap();
@@ -94,4 +56,27 @@ pub(crate) async fn entries_are_sent_before_the_thread_of_the_log_is_woken<E: En
     for (node, _) in &members {
         node.shutdown().await;
     }
+}
+
+pub(crate) async fn writes_of_several_turns_share_an_entry<E: Engine>() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::builder("gathering", 1, [1], Sink).storage(FileLog::open(folder.path()).unwrap());
+    let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
+    // A log may have synced before the node looks, and a turn may take long. Then writes do not wait.
+    let mut fewest = usize::MAX;
+    for _ in 0..1000 {
+        node.propose(Vec::new()).await.unwrap();
+        let mut written = Vec::new();
+        for _turn in 0..8 {
+            written.extend((0..10).map(|_| node.propose_indexed(Vec::new())));
+            tokio::task::yield_now().await;
+        }
+        let entries = BTreeSet::from_iter(try_join_all(written).await.unwrap());
+        fewest = fewest.min(entries.len());
+        if fewest == 1 {
+            break;
+        }
+    }
+    assert_eq!(fewest, 1);
+    node.shutdown().await;
 }

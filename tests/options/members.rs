@@ -60,11 +60,11 @@ impl<'a, E: Engine> Cluster<'a, E> {
     /// Those beyond the initial members wait to be added.
     fn start(&mut self, id: u64) -> Result<(), String> {
         let (writes, frames) = (self.writes.clone(), self.frames.clone());
-        let count_write = move || {
+        let count_write = move |_: &_| {
             writes.fetch_add(1, Relaxed);
             Ok(())
         };
-        let count_frame = move |_| {
+        let count_frame = move |_, _: &_| {
             frames.fetch_add(1, Relaxed);
         };
         // Virtual time would not wait for the log's threads.

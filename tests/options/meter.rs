@@ -41,7 +41,7 @@ impl Meter {
     /// A transport whose frames are counted.
     pub(crate) fn transport<T: Transport>(&self, transport: T) -> impl Transport + use<T> {
         let frames = self.frames.clone();
-        Watched(transport, move |_| {
+        Watched(transport, move |_, _: &_| {
             frames.fetch_add(1, Relaxed);
         })
     }

@@ -89,11 +89,14 @@ impl Placement {
         }
     }
 
-    /// So many commands or reads, begun at that time, are done.
-    pub(crate) fn end(&mut self, began: Option<Instant>, count: usize) {
+    /// So many commands or reads, begun at that time, are done. The state machine says whether the next ones may block.
+    pub(crate) fn end(&mut self, began: Option<Instant>, count: usize, may_block: impl FnOnce() -> bool) {
         let answering = mem::take(&mut self.answering);
         if let Some(began) = began {
             self.took(began, began.elapsed().saturating_sub(answering), count);
+        }
+        if self.on == ApplyOn::Inline && self.trial.is_some() && may_block() {
+            self.on = ApplyOn::Thread;
         }
     }
 
@@ -206,7 +209,7 @@ mod tests {
         assert!(placement.answering >= HARMLESS_MAX);
         // The answers have taken all of the time, however long this test waits for a processor.
         placement.answering += Duration::from_secs(3600);
-        placement.end(Instant::now().checked_sub(HARMLESS_MAX * 2), NEEDED as usize);
+        placement.end(Instant::now().checked_sub(HARMLESS_MAX * 2), NEEDED as usize, || false);
         assert_eq!((placement.on(), placement.answering), (ApplyOn::Inline, Duration::ZERO));
     }
 

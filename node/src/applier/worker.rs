@@ -16,8 +16,7 @@ use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::placement::Placement;
 use crate::applier::{Applier, PointInTime, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::handle::budget::Budget;
-use crate::handle::request::Request;
+use crate::handle::share::Share;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::panics::caught;
 use crate::replica::ApplyWork;
@@ -49,8 +48,6 @@ pub(crate) enum Feedback {
 /// An applier with what it needs to take and restore snapshots.
 pub(crate) struct Worker<S: StateMachine> {
     applier: Applier<S>,
-    /// Gets back what requests took of it, once they are done.
-    budget: Arc<Budget<Request<S>>>,
     snapshots: Arc<dyn SnapshotStorage>,
     /// For reports from other threads than the node's own.
     pub(crate) feedback: UnboundedSender<Feedback>,
@@ -73,7 +70,6 @@ impl<S: StateMachine> Worker<S> {
     /// A worker, and what its owner holds as long as it needs the worker.
     pub(crate) fn new(
         applier: Applier<S>,
-        budget: Arc<Budget<Request<S>>>,
         snapshots: Arc<dyn SnapshotStorage>,
         (feedback, runtime): (UnboundedSender<Feedback>, Handle),
         (placement, proofreads): (Placement, bool),
@@ -82,7 +78,6 @@ impl<S: StateMachine> Worker<S> {
         let (version, writing, failed) = (applier.cluster_version(), None, false);
         let worker = Self {
             applier,
-            budget,
             snapshots,
             feedback,
             runtime,
@@ -125,7 +120,7 @@ impl<S: StateMachine> Worker<S> {
             }
             self.apply(work)
         });
-        self.placement.end(began, commands);
+        self.placement.end(began, commands, || self.applier.machine().may_block());
         match applied {
             Ok(()) => {
                 feedback.push(self.progress());
@@ -155,23 +150,22 @@ impl<S: StateMachine> Worker<S> {
         }
         let (began, mut count) = (self.placement.begin(), 0);
         for read in reads {
-            self.budget.release(read.bytes);
             read.finish(Ok(self.applier.machine()));
             count += 1;
         }
-        self.placement.end(began, count);
+        self.placement.end(began, count, || self.applier.machine().may_block());
     }
 
     fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
                 // Before the client is answered, because it may send its next request at once.
-                self.budget.release(tickets.as_slice().iter().map(|ticket| ticket.bytes).sum());
+                drop(Share::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.share)));
                 if entry.index <= self.applier.applied() {
                     // A newer snapshot than the requested one was restored, and includes it.
                     return Ok(());
                 }
-                if tickets.as_slice().is_empty() {
+                if tickets.as_mut_slice().is_empty() {
                     return self.applier.apply(&entry, drop);
                 }
                 let mut unfinished = None;

@@ -90,9 +90,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Answers the commands and reads that end without the state machine.
     pub(crate) fn answer_failed(&mut self) {
         let out = self.replica.outputs();
-        let failed = out.failed.iter().map(|(ticket, _)| ticket.bytes);
-        let failed_reads = out.failed_reads.iter().map(|(ticket, _)| ticket.bytes);
-        self.inputs.release(failed.chain(failed_reads).sum());
         for (ticket, error) in out.failed.drain(..) {
             self.meter.failed(&error);
             ticket.fail(error);

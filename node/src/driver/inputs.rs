@@ -15,6 +15,7 @@ use crate::driver::readiness::Readiness;
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
 use crate::handle::request::Request;
+use crate::handle::share::Issuer;
 use crate::replica::Load;
 use crate::status::RUNTIME_GONE;
 
@@ -25,6 +26,7 @@ pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageEr
 pub(crate) struct Inputs<S: StateMachine> {
     from_handles: UnboundedReceiver<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
+    pub(crate) issuer: Issuer,
     from_worker: UnboundedReceiver<Feedback>,
     from_chunks: UnboundedReceiver<ChunkReport>,
     loading: FuturesUnordered<Loading>,
@@ -62,7 +64,8 @@ impl<S: StateMachine> Inputs<S> {
     ) -> Self {
         Self {
             from_handles,
-            budget,
+            budget: budget.clone(),
+            issuer: Issuer::new(move |bytes| budget.release(bytes)),
             from_worker,
             from_chunks,
             loading: FuturesUnordered::new(),
@@ -109,11 +112,14 @@ impl<S: StateMachine> Inputs<S> {
     /// has none, and need not wake the task. `transport` is passed only if frames are wanted.
     pub(crate) fn poll(
         &mut self,
+        takes_requests: bool,
         mut transport: Option<&mut impl Transport>,
         log: Option<&mut impl LogStorage>,
     ) -> bool {
         let was_abandoned = self.abandoned;
-        self.poll_handles();
+        if takes_requests {
+            self.poll_handles();
+        }
         while self.arrivals.len() < INPUTS_MAX
             && let Some(transport) = &mut transport
             && let Poll::Ready(arrival) = self.readiness.transport.ask(|cx| transport.poll_arrival(cx))
@@ -158,9 +164,9 @@ impl<S: StateMachine> Inputs<S> {
         self.abandoned = came == Poll::Ready(0);
     }
 
-    /// Requests that took so many bytes of the budget have ended.
-    pub(crate) fn release(&self, bytes: usize) {
-        self.budget.release(bytes);
+    /// How many requests are still in the channel.
+    pub(crate) fn requests_queued(&self) -> usize {
+        self.from_handles.len()
     }
 
     /// Takes no more requests. Returns those that have come.
@@ -209,7 +215,8 @@ mod tests {
         let (handles, worker, chunks) = (Budget::channel(0), unbounded_channel(), unbounded_channel());
         let mut inputs = Inputs::<Idle>::new(handles.2, handles.0, worker.1, chunks.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut comes = |inputs: &mut Inputs<Idle>| inputs.poll(Some(&mut transport), None::<&mut MemoryLog>);
+        let mut comes =
+            |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);
         for _ in 0..2 {
             assert!(!comes(&mut inputs));
             let range = Index(1)..Index(2);

@@ -7,6 +7,7 @@
 mod addresses;
 mod ending;
 pub(crate) mod execute;
+pub(crate) mod gathering;
 pub(crate) mod inputs;
 pub(crate) mod readiness;
 pub(crate) mod snapshot_io;
@@ -28,6 +29,7 @@ use tokio::task::{JoinHandle, yield_now};
 use crate::applier::worker::Feedback;
 use crate::applier::worker_port::WorkerPort;
 use crate::driver::execute::Submission;
+use crate::driver::gathering::Gathering;
 use crate::driver::inputs::Inputs;
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
@@ -61,6 +63,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) stopping: Option<Stopping>,
     pub(crate) grace: Duration,
     pub(crate) submission: Submission,
+    pub(crate) gathering: Gathering,
     /// Frames on their way out.
     pub(crate) frames: Vec<OutgoingFrame>,
 }
@@ -85,6 +88,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // A log without a thread of its own looks for room when it is polled.
             self.inputs.expect_log();
         }
+        let takes_requests = !self.gathers(cx);
         if self.submission == Submission::Postponed {
             self.submission = Submission::AtOnce;
         }
@@ -94,7 +98,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             let tells = self.replica.is_writing() || self.log.room() != Room::Ample;
             // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
             let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
-            let came = self.inputs.poll(transport, tells.then_some(&mut self.log));
+            let came = self.inputs.poll(takes_requests, transport, tells.then_some(&mut self.log));
             if !came && !again {
                 if self.replica.has_news() {
                     self.yield_once(cx);
@@ -126,6 +130,17 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         self.yield_once(cx);
         Poll::Pending
+    }
+
+    /// Whether requests stay in their channel for another turn of the runtime. Only for a log that has a sync to wait for.
+    fn gathers(&mut self, cx: &mut Context<'_>) -> bool {
+        let gathers = (self.submission != Submission::AtOnce || self.gathering.is_waiting())
+            && self.gathering.waits(self.inputs.requests_queued(), || self.clock.now());
+        if gathers {
+            // The next turn comes after the runtime has looked at its sockets.
+            let _pending = pin!(yield_now()).poll(cx);
+        }
+        gathers
     }
 
     /// Yields once. Clients just answered often propose again at once, and that append carries the commit index. If none comes, the next
@@ -255,23 +270,28 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.begin_to_stop(now);
         }
         let mut requests = std::mem::take(&mut self.inputs.requests);
+        if let Some(last) = requests.last() {
+            self.gathering.follows_write = !matches!(last, Request::Read { .. });
+        }
         for request in requests.drain(..) {
+            let issuer = &self.inputs.issuer;
+            let ticket = |waiter, bytes| ProposalTicket { waiter, share: issuer.share(bytes) };
             match request {
-                Request::Propose { command, ticket } => {
+                Request::Propose { command, waiter, bytes } => {
                     self.meter.proposed(1, command.len());
-                    self.replica.propose(now, command, ticket);
+                    self.replica.propose(now, command, ticket(waiter, bytes));
                 }
-                Request::ProposeBatch { count, commands, ticket } => {
+                Request::ProposeBatch { count, commands, waiter, bytes } => {
                     self.meter.proposed(count, commands.len());
-                    self.replica.propose_batch(now, count, commands, ticket);
+                    self.replica.propose_batch(now, count, commands, ticket(waiter, bytes));
                 }
-                Request::ProposeInSession { op, command, ticket } => {
+                Request::ProposeInSession { op, command, waiter, bytes } => {
                     self.meter.proposed(1, command.len());
-                    self.replica.propose_in_session(now, *op, command, ticket);
+                    self.replica.propose_in_session(now, *op, command, ticket(waiter, bytes));
                 }
-                Request::Read { level, ticket } => {
+                Request::Read { level, read, bytes } => {
                     self.meter.read();
-                    self.replica.read_at(now, level, ticket);
+                    self.replica.read_at(now, level, ReadTicket { read, share: issuer.share(bytes) });
                 }
                 Request::Administer { admin_request, answer } => match self.checked(*admin_request) {
                     Ok(admin_request) => {

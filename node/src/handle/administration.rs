@@ -178,7 +178,7 @@ mod tests {
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");
             match asked.try_recv() {
-                Ok(Request::Read { ticket, .. }) => ticket.finish(Ok(&Idle)),
+                Ok(Request::Read { read, .. }) => read(Ok(&Idle)),
                 Ok(request) => drop(request),
                 Err(_) => break,
             }

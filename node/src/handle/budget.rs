@@ -2,9 +2,7 @@
 //!
 //! While there is room a request takes no lock: on that, clients on other threads would wait for each other and for the node.
 //!
-//! A ticket carries the number of bytes that its request took. They are released where tickets end: the worker does it for an entry and
-//! for a read, the driver for requests that fail. A ticket that released them in `Drop` would need a reference to the budget, and would
-//! cost every request three atomic operations on memory that all clients share, instead of one for a whole entry.
+//! The bytes return with the request's [`Share`](super::share::Share).
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -79,11 +77,9 @@ impl<T> Budget<T> {
 
     /// Requests that took so many bytes are no longer under way.
     pub(crate) fn release(&self, bytes: usize) {
-        if bytes > 0 {
-            self.taken.fetch_sub(bytes, SeqCst);
-            if self.queued.load(SeqCst) > 0 {
-                self.serve(self.lock());
-            }
+        self.taken.fetch_sub(bytes, SeqCst);
+        if self.queued.load(SeqCst) > 0 {
+            self.serve(self.lock());
         }
     }
 

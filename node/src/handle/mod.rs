@@ -5,6 +5,7 @@ mod backup;
 mod batch;
 pub(crate) mod budget;
 pub(crate) mod request;
+pub(crate) mod share;
 pub(crate) mod shared;
 mod supervision;
 pub(crate) mod ticket;
@@ -27,7 +28,7 @@ use tokio::sync::{oneshot, watch};
 use crate::cluster_version::Upgrade;
 use crate::handle::request::{Request, WithAnswer};
 use crate::handle::shared::Shared;
-use crate::handle::ticket::{ReadFn, ReadTicket, Written};
+use crate::handle::ticket::{ReadFn, Written};
 use crate::read_level::ReadLevel;
 use crate::replica::NODE_STOPPED;
 use crate::reply::SessionAnswer;
@@ -261,8 +262,7 @@ impl<S: StateMachine, D> Node<S, D> {
             let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
         });
         let bytes = shared.cost_of(READ_BYTES);
-        let ticket = ReadTicket { read, bytes };
-        let handed_in = shared.hand_in_or_wait(bytes, Request::Read { level, ticket });
+        let handed_in = shared.hand_in_or_wait(bytes, Request::Read { level, read, bytes });
         async move {
             let _token = handed_in?;
             match receiver.await {

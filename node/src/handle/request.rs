@@ -4,17 +4,17 @@ use bytes::Bytes;
 use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
 use tokio::sync::oneshot;
 
-use crate::handle::ticket::{ProposalTicket, ReadTicket, SessionWaiter, Waiter, Written};
+use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, Written};
 use crate::message::admin_request::AdminRequest;
 use crate::read_level::ReadLevel;
 use crate::reply::SessionAnswer;
 
-/// Rare and large parts are boxed, because every request takes the room of the largest.
+/// Rare and large parts are boxed, because every request takes the room of the largest. `bytes` is what it has taken of the budget.
 pub(crate) enum Request<S: StateMachine> {
-    Propose { command: Bytes, ticket: ProposalTicket<S::Response> },
-    ProposeBatch { count: u32, commands: Bytes, ticket: ProposalTicket<S::Response> },
-    ProposeInSession { op: Box<SessionOp>, command: Bytes, ticket: ProposalTicket<S::Response> },
-    Read { level: ReadLevel, ticket: ReadTicket<S> },
+    Propose { command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
+    ProposeBatch { count: u32, commands: Bytes, waiter: Waiter<S::Response>, bytes: usize },
+    ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
+    Read { level: ReadLevel, read: ReadFn<S>, bytes: usize },
     Administer { admin_request: Box<AdminRequest>, answer: oneshot::Sender<Result<(), Error>> },
     Members(oneshot::Sender<Membership>),
     Note(String),
@@ -31,8 +31,7 @@ impl<S: StateMachine> Request<S> {
     /// Proposes a command that takes so many bytes of the budget.
     pub(crate) fn propose(command: Bytes, bytes: usize) -> WithAnswer<S, S::Response> {
         let (answer, receiver) = oneshot::channel();
-        let ticket = ProposalTicket { waiter: Waiter::Command(answer), bytes };
-        (Self::Propose { command, ticket }, receiver)
+        (Self::Propose { command, waiter: Waiter::Command(answer), bytes }, receiver)
     }
 
     /// Proposes so many commands together, encoded as in an entry.
@@ -42,8 +41,10 @@ impl<S: StateMachine> Request<S> {
         bytes: usize,
     ) -> WithAnswer<S, Vec<S::Response>> {
         let (answers, receiver) = oneshot::channel();
-        let ticket = ProposalTicket { waiter: Waiter::of_batch(answers, count as usize), bytes };
-        (Self::ProposeBatch { count, commands, ticket }, receiver)
+        (
+            Self::ProposeBatch { count, commands, waiter: Waiter::of_batch(answers, count as usize), bytes },
+            receiver,
+        )
     }
 
     /// Proposes a request of a client's session.
@@ -54,17 +55,19 @@ impl<S: StateMachine> Request<S> {
         keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
     ) -> WithAnswer<S, T> {
         let (answer, receiver) = SessionWaiter::new(keep);
-        let ticket = ProposalTicket { waiter: Waiter::Session(answer), bytes };
-        (Self::ProposeInSession { op: Box::new(op), command, ticket }, receiver)
+        (
+            Self::ProposeInSession { op: Box::new(op), command, waiter: Waiter::Session(answer), bytes },
+            receiver,
+        )
     }
 
     /// Ends a request that the node has not begun with.
     pub(crate) fn refuse(self, error: Error) {
         match self {
-            Self::Propose { ticket, .. }
-            | Self::ProposeBatch { ticket, .. }
-            | Self::ProposeInSession { ticket, .. } => ticket.fail(error),
-            Self::Read { ticket, .. } => ticket.finish(Err(error)),
+            Self::Propose { waiter, .. }
+            | Self::ProposeBatch { waiter, .. }
+            | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
+            Self::Read { read, .. } => read(Err(error)),
             Self::Administer { answer, .. } => drop(answer.send(Err(error))),
             Self::Snapshot(answer) => drop(answer.send(Err(error))),
             // The caller sees that its channel is closed.

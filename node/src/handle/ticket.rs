@@ -5,6 +5,7 @@ use std::fmt;
 use consensus_api::{Error, Index};
 use tokio::sync::oneshot;
 
+use crate::handle::share::Share;
 use crate::panics::caught;
 use crate::reply::{Reply, SessionAnswer};
 
@@ -17,7 +18,7 @@ pub(crate) type Written<A> = Result<(Index, A), Error>;
 #[derive(Debug)]
 pub(crate) struct ProposalTicket<A> {
     pub(crate) waiter: Waiter<A>,
-    pub(crate) bytes: usize,
+    pub(crate) share: Share,
 }
 
 /// The channel for an answer.
@@ -63,7 +64,7 @@ impl fmt::Debug for SessionWaiter {
 impl<A> ProposalTicket<A> {
     /// Sends an answer. The client may be gone: the write counts all the same. A ticket that waits for more answers is returned.
     pub(crate) fn answer(self, index: Index, reply: Reply<A>) -> Option<Self> {
-        let Self { waiter, bytes } = self;
+        let Self { waiter, share } = self;
         // The waiter and the kind of the entry are chosen together, so each gets a reply of its own kind.
         match (waiter, reply) {
             (Waiter::Command(waiter), Reply::Answer(answer)) => {
@@ -72,7 +73,7 @@ impl<A> ProposalTicket<A> {
             (Waiter::Batch(mut gathering), Reply::Answer(answer)) => {
                 gathering.answers.push(answer);
                 if gathering.answers.len() < gathering.count {
-                    return Some(Self { waiter: Waiter::Batch(gathering), bytes });
+                    return Some(Self { waiter: Waiter::Batch(gathering), share });
                 }
                 drop(gathering.waiter.send(Ok((index, gathering.answers))));
             }
@@ -86,11 +87,9 @@ impl<A> ProposalTicket<A> {
 
     /// Ends without an answer.
     pub(crate) fn fail(self, error: Error) {
-        match self.waiter {
-            Waiter::Command(waiter) => drop(waiter.send(Err(error))),
-            Waiter::Batch(gathering) => drop(gathering.waiter.send(Err(error))),
-            Waiter::Session(waiter) => waiter.send(Err(error)),
-        }
+        // First, because the client may send its next request at once.
+        drop(self.share);
+        self.waiter.fail(error);
     }
 }
 
@@ -105,6 +104,15 @@ pub(crate) struct BatchAnswers<A> {
 impl<A> Waiter<A> {
     pub(crate) fn of_batch(waiter: oneshot::Sender<Written<Vec<A>>>, count: usize) -> Self {
         Self::Batch(Box::new(BatchAnswers { waiter, answers: Vec::with_capacity(count), count }))
+    }
+
+    /// Ends without an answer.
+    pub(crate) fn fail(self, error: Error) {
+        match self {
+            Self::Command(waiter) => drop(waiter.send(Err(error))),
+            Self::Batch(gathering) => drop(gathering.waiter.send(Err(error))),
+            Self::Session(waiter) => waiter.send(Err(error)),
+        }
     }
 
     const fn kind(&self) -> &'static str {
@@ -122,12 +130,13 @@ pub(crate) type ReadFn<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 /// A read that waits for its turn.
 pub(crate) struct ReadTicket<S> {
     pub(crate) read: ReadFn<S>,
-    pub(crate) bytes: usize,
+    pub(crate) share: Share,
 }
 
 impl<S> ReadTicket<S> {
     /// Runs the read on this state, or reports why that is not possible.
     pub(crate) fn finish(self, state: Result<&S, Error>) {
+        drop(self.share);
         (self.read)(state);
     }
 }

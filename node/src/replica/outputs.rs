@@ -108,8 +108,8 @@ impl<P> Tickets<P> {
     }
 
     /// The tickets. None for most entries, which were proposed on another node.
-    pub(crate) fn as_slice(&self) -> &[P] {
-        self.tickets.as_slice()
+    pub(crate) fn as_mut_slice(&mut self) -> &mut [P] {
+        self.tickets.as_mut_slice()
     }
 }
 

@@ -16,6 +16,7 @@ use crate::applier::worker::Worker;
 use crate::applier::worker_port::WorkerPort;
 use crate::driver::Driver;
 use crate::driver::execute::Submission;
+use crate::driver::gathering::Gathering;
 use crate::driver::inputs::Inputs;
 use crate::driver::snapshot_io::Chunks;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
@@ -72,7 +73,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let (chunk_orders, chunk_reports, chunks) = Chunks::spawn(snapshots.clone(), bytes_max, runtime);
         let kept = Arc::downgrade(&snapshots);
         let feedback = (feedback, runtime.clone());
-        let worker = Worker::new(applier, budget.clone(), snapshots, feedback, (placement, proofreads));
+        let worker = Worker::new(applier, snapshots, feedback, (placement, proofreads));
         let name = format!("apply-{}", identity.node);
         let worker = WorkerPort::new(worker, name).map_err(no_thread)?;
         let driver = Driver {
@@ -93,6 +94,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             stopping: None,
             grace: options.request_deadline / 2,
             submission: Submission::default(),
+            gathering: Gathering::default(),
             frames: Vec::new(),
             replica,
         };
