@@ -158,8 +158,7 @@ async fn memory(clients: &[usize], rounds: usize, time: Duration, plots: &mut Pl
 async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::durable(3).await?;
-    let ceiling =
-        std::sync::Arc::new(Ceiling::start(dir.path()).await?);
+    let ceiling = std::sync::Arc::new(Ceiling::start(dir.path()).await?);
     println!(
         "\n| writes, TCP and files: clients | per second | p50 | p99 | p99.9 ms | p50 / sync | ceiling per second | share of it | its p50 / sync | its p99 / p50 |"
     );

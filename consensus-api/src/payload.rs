@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -78,12 +79,11 @@ pub struct PayloadError(pub String);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
-        // An answer may be a thousand times as long as its command.
-        let mut out = out.limit(BODY_BYTES_MAX);
-        postcard::to_io(self, (&mut out).writer()).map(drop).map_err(|error| {
-            PayloadError(match out.remaining_mut() {
-                0 => format!("it takes more than {BODY_BYTES_MAX} bytes"),
-                _ => error.to_string(),
+        let end = out.len().saturating_add(BODY_BYTES_MAX);
+        postcard::serialize_with_flavor(self, Appender { out, end }).map_err(|error| {
+            PayloadError(match error {
+                postcard::Error::SerializeBufferFull => format!("it takes more than {BODY_BYTES_MAX} bytes"),
+                error => error.to_string(),
             })
         })
     }
@@ -98,6 +98,34 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
 
     fn form() -> Form {
         Form::of::<Self>()
+    }
+}
+
+/// Appends what postcard writes, up to a limit: an answer may be a thousand times as long as its command.
+struct Appender<'a> {
+    out: &'a mut BytesMut,
+    end: usize,
+}
+
+impl Flavor for Appender<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        if bytes.len() > self.end - self.out.len() {
+            return Err(postcard::Error::SerializeBufferFull);
+        }
+        self.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 

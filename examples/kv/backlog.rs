@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -116,8 +116,12 @@ async fn write(
     to: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     if !*is_unflushed {
-        if to.write_buf(bytes).await? == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
+        // Not `write_buf`: it calls `writev`, which costs the system more than `send` does.
+        match to.write(bytes).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            // The next answer takes the same memory, which is likely to be in the processor's cache.
+            all if all == bytes.len() => bytes.clear(),
+            some => bytes.advance(some),
         }
         *is_unflushed = true;
     }

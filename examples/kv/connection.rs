@@ -214,7 +214,9 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         // Without room for another command, enough is read to know whether there is one.
         let has_room = self.held_back.is_none() && self.has_place();
         let reads = self.state == State::Open && (has_room || self.input.len() < READ_BYTES);
-        if reads && self.input.capacity() - self.input.len() < READ_BYTES / 4 {
+        // An empty buffer begins anew, in memory that is likely to be in the processor's cache.
+        let is_reclaimed = self.input.is_empty() && self.input.try_reclaim(READ_BYTES);
+        if reads && !is_reclaimed && self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
         }
         tokio::select! {

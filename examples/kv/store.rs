@@ -26,6 +26,8 @@ pub const RECLAIMED_BY_COUNT_MAX: usize = 1000;
 /// The most that an answer of several parts may take. A short command can ask for a thousand long values, and every replica
 /// puts the answer together.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// A store with more keys runs on a thread of its own: on the node's task, KEYS and FLUSHALL would delay heartbeats.
+pub const INLINE_KEYS_MAX: usize = 100_000;
 
 /// The replicated state. Cloning is cheap: the trees are shared until one side changes.
 #[derive(Clone, Default, Debug)]
@@ -57,6 +59,10 @@ impl StateMachine for Store {
             Command::Step(step) => self.change(step),
             Command::Transaction { watched, steps } => self.transact(&watched, steps),
         }
+    }
+
+    fn may_block(&self) -> bool {
+        self.keys.len() > INLINE_KEYS_MAX
     }
 
     fn snapshot(&self) -> StoreSnapshot {
