@@ -1,6 +1,5 @@
 //! Members whose wall clocks are wrong: no request waits for them, nothing expires early, and they log it.
 
-#![cfg(feature = "__engine")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::sync::Arc;
@@ -8,10 +7,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use quorate::{
-    ApplyContext, Clock, DefaultEngine, LocalNetwork, LogTime, MemoryLog, Node, Options, StateMachine,
-    SystemClock, Time, Timer, Timing,
+    ApplyContext, Clock, DefaultEngine, LocalNetwork, LogTime, Node, Options, StateMachine, SystemClock,
+    Time, Timer, Timing,
 };
 use tests::engines::{Needs, can_take};
+use tests::nodes::local_node;
 
 /// Returns the log time at which each command was applied.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -63,13 +63,8 @@ impl Cluster {
         let options = Options { timing, ..Options::default() };
         let (network, clocks) = (LocalNetwork::new(), vec![Off::default(), Off::default(), Off::default()]);
         let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
-            Node::builder("clocks", id, 1..=3, Times::default())
-                .storage(MemoryLog::new())
-                .transport(network.transport(id))
-                .clock(clock.clone())
-                .options(options.clone())
-                .start()
-                .unwrap()
+            let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
+            node.clock(clock.clone()).options(options.clone()).start().unwrap()
         });
         Self { nodes: nodes.collect(), clocks }
     }
@@ -160,12 +155,8 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Off::default());
     clock.1.store(HOUR, Ordering::Relaxed);
     let start = || {
-        Node::builder("clocks", 1, [1], Times::default())
-            .storage(quorate::FileLog::open(dir.path()).unwrap())
-            .transport(LocalNetwork::new().transport(1))
-            .clock(clock.clone())
-            .start()
-            .unwrap()
+        let log = quorate::FileLog::open(dir.path()).unwrap();
+        tests::nodes::lone_node("clocks", Times::default()).storage(log).clock(clock.clone()).start().unwrap()
     };
     let node = start();
     let before = node.propose(()).await.unwrap();

@@ -1,7 +1,5 @@
 //! The counters of `examples/` count, most of them to 42, on the engine of the features this test was built with.
 
-#![cfg(feature = "__engine")]
-
 use std::path::Path;
 use std::process::Command;
 

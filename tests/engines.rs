@@ -40,15 +40,19 @@ macro_rules! each {
     };
 }
 
-/// Mounts every test of every chapter on one engine: `$run!(engine, chapter, test, needs)` runs one.
+/// Mounts every test of every chapter on one engine, if that can take it. For [`on_every_engine`], beside the modules of the
+/// chapters and a function `run` that calls a test.
 #[macro_export]
 macro_rules! mount {
-    ($run:ident, $name:ident, $engine:ty: $($chapter:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {
+    ($name:ident, $engine:ty, $($chapter:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {
         mod $name {
             $(mod $chapter {
                 $(#[test]
                 fn $test() {
-                    $run!($engine, $chapter, $test, $crate::needs!($($needs)?));
+                    let name = concat!(stringify!($chapter), "::", stringify!($test));
+                    if $crate::engines::can_take::<$engine>(name, $crate::needs!($($needs)?)) {
+                        super::super::run(super::super::$chapter::$test::<$engine>);
+                    }
                 })+
             })+
         }

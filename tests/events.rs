@@ -8,13 +8,14 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use quorate::{
-    ApplyContext, ApplyOn, AutoEngine, Builder, DefaultEngine, Engine, LocalNetwork, LocalTransport,
-    MemoryLog, Node, Options, Role, StateMachine, local,
+    ApplyContext, ApplyOn, DefaultEngine, Engine, LocalNetwork, Node, Options, Role, StateMachine, local,
 };
 use tests::engines::{Needs, can_take};
+use tests::nodes::{local_node, lone_node};
 use tests::sum::Sum;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
+use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
@@ -35,6 +36,12 @@ struct Line {
 struct Journal(Arc<Mutex<Vec<Line>>>);
 
 impl Journal {
+    /// It gets what this thread logs, until the guard is dropped.
+    fn of_this_thread() -> (Self, DefaultGuard) {
+        let journal = Self::default();
+        (journal.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(journal)))
+    }
+
     fn lines(&self) -> Vec<Line> {
         self.0.lock().unwrap().clone()
     }
@@ -87,8 +94,7 @@ async fn leader_of(nodes: &[Node<Sum>]) -> usize {
 async fn one_line_per_event_and_none_per_entry() {
     let test = "one_line_per_event_and_none_per_entry, those of leaders";
     let has_leaders = can_take::<DefaultEngine>(test, Needs::Leader);
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     let nodes: [Node<Sum>; 3] = local::cluster(Sum::default).unwrap();
     assert_eq!(nodes[0].status().engine, DefaultEngine::NAME);
     nodes[0].propose(1).await.unwrap();
@@ -130,13 +136,9 @@ async fn a_leader_that_lost_leadership_logs_that_and_why() {
     if !DefaultEngine::CAPABILITIES.leadership_transfer {
         return;
     }
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id: u64| -> Node<Sum> {
-        let node = Node::builder("sums", id, [1, 2, 3], Sum::default());
-        node.storage(MemoryLog::new()).transport(network.transport(id)).start().unwrap()
-    });
+    let nodes = [1, 2, 3].map(|id| local_node(&network, "sums", id, &[1, 2, 3], Sum(0)).start().unwrap());
     nodes[0].propose(1).await.unwrap();
     let first = &nodes[leader_of(&nodes).await];
     first.transfer_leadership(None).await.unwrap();
@@ -165,17 +167,11 @@ async fn a_leader_that_lost_leadership_logs_that_and_why() {
     assert_eq!(said(&journal, second, "lost leadership"), 1, "in one line: {:?}", journal.told());
 }
 
-fn alone(cluster: &str) -> Builder<Sum, AutoEngine, AutoEngine, MemoryLog, LocalTransport> {
-    let builder = Node::builder(cluster, 1, [1], Sum::default());
-    builder.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1))
-}
-
 #[tokio::test]
 async fn each_line_says_whose_it_is_from_the_start_on() {
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     for cluster in ["north", "south"] {
-        alone(cluster).start().unwrap().propose(1).await.unwrap();
+        lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
     }
     for cluster in ["north", "south"] {
         let named = format!("cluster={cluster} ");
@@ -246,11 +242,10 @@ async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
         let network = LocalNetwork::new();
         let node = |id: u64, applied| {
             let options = Options { apply_on, ..Options::default() };
-            let builder = Node::builder(cluster, id, [1], Talkative { applied }).options(options);
-            builder.storage(MemoryLog::new()).transport(network.transport(id))
+            local_node(&network, cluster, id, &[1], Talkative { applied }).options(options)
         };
         // No entry contains its initial state, so a node that joins gets a snapshot.
-        let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).join().start().unwrap());
+        let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).start().unwrap());
         initial_member.add_learner(2, "").await.unwrap();
         initial_member.propose(()).await.unwrap();
         // The snapshot may cover that one, so another follows once it is there.
@@ -285,9 +280,8 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
         let plan = FaultPlan::default();
         let folder = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
         let options = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
-        let builder = Node::builder("files", 1, [1], Sum::default());
-        let builder = builder.storage(FileLog::open_in(folder, options).unwrap());
-        let node = builder.transport(LocalNetwork::new().transport(1)).start().unwrap();
+        let node =
+            lone_node("files", Sum(0)).storage(FileLog::open_in(folder, options).unwrap()).start().unwrap();
         node.propose(1).await.unwrap();
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
@@ -309,10 +303,9 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
 #[tokio::test]
 async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
     use futures::future::try_join_all;
-    use quorate::{Peers, Tcp};
+    use quorate::{MemoryLog, Peers, Tcp};
 
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Peers = (1_u64..).zip(&listeners).map(|(id, at)| (id, at.local_addr().to_string())).collect();
     let nodes: Vec<Node<Sum>> = (1_u64..)
@@ -355,15 +348,12 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
 async fn a_client_says_why_its_cluster_has_no_leader() {
     use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Timing};
 
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
         [10, 50, 100, 200].map(Duration::from_millis);
     let timing = Timing { heartbeat, election_timeout_min, election_timeout_max };
     let options = Options { timing, request_deadline, ..Options::default() };
-    let builder = Node::builder("sums", 1, [1, 2], Sum::default()).options(options);
-    let transport = LocalNetwork::new().transport(1);
-    let node: Node<Sum> = builder.storage(MemoryLog::new()).transport(transport).start().unwrap();
+    let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).options(options).start().unwrap();
     let port = ClientListener::open("127.0.0.1:0", node, ClientPortOptions::default()).await.unwrap();
     let patience = ClientOptions { deadline: Duration::from_secs(1), ..ClientOptions::default() };
     let client: Client<Sum> = Client::remote("sums", [(1_u64, port.local_addr().to_string())], patience);
@@ -376,11 +366,10 @@ async fn a_client_says_why_its_cluster_has_no_leader() {
 
 #[tokio::test]
 async fn a_new_log_reports_that_its_engine_was_not_named() {
-    let journal = Journal::default();
-    let _journal = tracing::subscriber::set_default(tracing_subscriber::registry().with(journal.clone()));
+    let (journal, _guard) = Journal::of_this_thread();
     let told = || journal.told().iter().filter(|line| line.text.contains("no engine was named")).count();
-    let _named = alone("named").engine::<DefaultEngine>().start().unwrap();
+    let _named = lone_node("named", Sum(0)).engine::<DefaultEngine>().start().unwrap();
     assert_eq!(told(), 0);
-    let _unnamed = alone("unnamed").start().unwrap();
+    let _unnamed = lone_node("unnamed", Sum(0)).start().unwrap();
     assert_eq!(told(), 1, "{:?}", journal.told());
 }

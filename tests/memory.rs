@@ -1,6 +1,5 @@
 //! What a cluster holds in memory: what its budgets say, and a constant beside them, whatever is asked of it.
 
-#![cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[cfg(feature = "client")]
@@ -22,6 +21,7 @@ use quorate::{
     Options, Raw, RecoveryMode, Snapshot, StateMachine, Tcp, restore_backup, snapshot_with_serde,
 };
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+use tests::nodes::lone_node;
 use tests::ports::free_ports;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, DuplexStream};
@@ -192,9 +192,7 @@ const SHELF_BYTES: usize = 192 * MIB;
 const BACKUP_BYTES: usize = 16 * MIB;
 
 fn shelf(cluster: &str, log: FileLog) -> Node<Shelf> {
-    let transport = quorate::LocalNetwork::new().transport(1);
-    let node = Node::builder(cluster, 1, [1], Shelf::default()).storage(log).transport(transport);
-    node.options(options()).start().unwrap()
+    lone_node(cluster, Shelf::default()).storage(log).options(options()).start().unwrap()
 }
 
 /// Moves a backup on, and continues it only when a write has been answered: after each of its mebibytes.

@@ -13,8 +13,8 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use quorate::{ApplyOn, DefaultEngine, Engine, LocalNetwork, MemoryLog, Node, Options, local};
-use tests::{imagined::Imagined, stop, sum::Sum};
+use quorate::{ApplyOn, DefaultEngine, Engine, Options, local};
+use tests::{imagined::Imagined, nodes::lone_node, stop, sum::Sum};
 use tokio::time::sleep;
 
 /// The names in the first column of the table of metrics.
@@ -118,13 +118,8 @@ async fn every_count_is_touched_though_nothing_happens() {
     const MINUTES: u64 = 5;
     let touches = Touches::default();
     let _recorder = set_default_local_recorder(&touches);
-    let node = Node::builder("quiet", 1, [1], Sum::default())
-        .storage(MemoryLog::new())
-        .transport(LocalNetwork::new().transport(1))
-        .clock(Imagined::begin())
-        .options(Options { apply_on: ApplyOn::Inline, ..Options::default() })
-        .start()
-        .unwrap();
+    let node = lone_node("quiet", Sum::default()).clock(Imagined::begin());
+    let node = node.options(Options { apply_on: ApplyOn::Inline, ..Options::default() }).start().unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
         node.read(|_| ()).await.unwrap();

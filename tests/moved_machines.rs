@@ -1,6 +1,5 @@
 //! All machines get new addresses at once, and the members are started with today's list. From then on they need none.
 
-#![cfg(all(feature = "raft", feature = "tcp", feature = "file"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 use std::collections::{BTreeMap, BTreeSet};

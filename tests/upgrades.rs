@@ -1,8 +1,29 @@
 //! A service that changes: its second version has another command and a longer state, and reaches one member after the other. And one
 //! that begins with a backup.
 
-#![cfg(all(feature = "__engine", feature = "file"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
+
+/// A state machine of jobs that states no version, for the enum `Command` beside it: the job that each command adds.
+macro_rules! jobs_with {
+    ($($pattern:pat => $job:expr,)+) => {
+        #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+        pub(super) struct Jobs {
+            pub(super) waiting: Vec<String>,
+        }
+
+        impl quorate::StateMachine for Jobs {
+            type Command = Command;
+            type Response = u64;
+
+            fn apply(&mut self, _at: quorate::ApplyContext, command: Command) -> u64 {
+                self.waiting.push(match command { $($pattern => $job,)+ });
+                self.waiting.len() as u64
+            }
+
+            quorate::snapshot_with_serde!();
+        }
+    };
+}
 
 #[path = "upgrades/given_state.rs"]
 mod given_state;
@@ -11,13 +32,14 @@ mod inner;
 #[path = "upgrades/unstated.rs"]
 mod unstated;
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate::{
     Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, Options, RecoveryMode, StartError,
     StateMachine, Timing,
 };
+use tempfile::TempDir;
+use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
@@ -38,11 +60,7 @@ macro_rules! on_engine {
         mod $name {
             $(#[test]
             fn $test() {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-                runtime.block_on(async {
-                    let test = tokio::time::timeout(std::time::Duration::from_secs(180), super::$test::<$engine>());
-                    test.await.expect("the test ends within three minutes");
-                });
+                tests::in_time(180, super::$test::<$engine>());
             })+
         }
     };
@@ -67,30 +85,12 @@ const SHORT_SEGMENTS: FileLogOptions =
 
 /// Jobs, as the service was first released.
 mod first {
-    use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
-    use serde::{Deserialize, Serialize};
-
-    #[derive(Serialize, Deserialize)]
+    #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
         Add { job: String },
     }
 
-    #[derive(Clone, Default, Serialize, Deserialize)]
-    pub(super) struct Jobs {
-        pub(super) waiting: Vec<String>,
-    }
-
-    impl StateMachine for Jobs {
-        type Command = Command;
-        type Response = u64;
-
-        fn apply(&mut self, _at: ApplyContext, Command::Add { job }: Command) -> u64 {
-            self.waiting.push(job);
-            self.waiting.len() as u64
-        }
-
-        snapshot_with_serde!();
-    }
+    jobs_with!(Command::Add { job } => job,);
 }
 
 /// The same with urgent jobs.
@@ -161,13 +161,17 @@ const BRISK: Timing = Timing {
     election_timeout_max: Duration::from_millis(600),
 };
 
-/// One of three members, whose files are in its own folder.
-struct Members<'a> {
-    dir: &'a Path,
+/// Three members, each with its files in a folder of its own.
+struct Members {
+    dir: TempDir,
     network: LocalNetwork,
 }
 
-impl Members<'_> {
+impl Members {
+    fn new() -> Self {
+        Self { dir: tempfile::tempdir().unwrap(), network: LocalNetwork::new() }
+    }
+
     fn start<S: StateMachine, E: Engine>(&self, id: u64, machine: S) -> Result<Node<S>, StartError> {
         self.start_with::<S, E>(id, machine, BRISK)
     }
@@ -178,11 +182,12 @@ impl Members<'_> {
         machine: S,
         timing: Timing,
     ) -> Result<Node<S>, StartError> {
-        Node::builder("jobs", id, [1, 2, 3], machine)
-            .storage(FileLog::open_with(self.dir.join(id.to_string()), SHORT_SEGMENTS)?)
-            .transport(self.network.transport(id))
+        let log = FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS)?;
+        let options = Options { timing, request_deadline: Duration::from_secs(30), ..Options::default() };
+        local_node(&self.network, "jobs", id, &[1, 2, 3], machine)
+            .storage(log)
             .engine::<E>()
-            .options(Options { timing, request_deadline: Duration::from_secs(30), ..Options::default() })
+            .options(options)
             .start()
     }
 
@@ -230,8 +235,7 @@ async fn why_it_stopped<S: StateMachine>(node: &Node<S>) -> String {
 
 /// The whole way, with requests through each member in between.
 async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     assert_eq!(one.propose(add("a")).await, Ok(1));
 
@@ -263,8 +267,7 @@ async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E:
 
 /// As long as one member is of the first version, the others can go back to it. After that they are refused.
 async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.second::<E>(2), members.second::<E>(3));
     assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
     two.take_snapshot().await.unwrap();
@@ -297,8 +300,7 @@ async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: 
 
 /// A cluster that begins with a later version: the first request waits until the members have agreed on it.
 async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let nodes = [1, 2].map(|id| members.second::<E>(id));
     let first = nodes[0].propose(add_urgent("a"));
     sleep(Duration::from_millis(20)).await;
@@ -310,8 +312,7 @@ async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: 
 
 /// There are no members to agree with, so the request does not wait for ever.
 async fn what_needs_a_later_version_ends_where_no_cluster_is<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let alone = members.second::<E>(1);
     let answer = alone.propose(add_urgent("a")).await;
     assert!(matches!(answer, Err(Error::NoLeader { .. })), "{answer:?}");

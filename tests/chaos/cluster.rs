@@ -165,14 +165,11 @@ impl Cluster {
 
 /// Runs a test on a new cluster, with its leader and a follower. Then the wires are repaired, and all answered writes must be on all nodes.
 pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Cluster, u64, u64)) {
-    let test = async {
+    tests::in_time(180, async {
         let mut cluster = Cluster::start().await;
         let leader = cluster.leader().await;
         test(&mut cluster, leader, leader % 3 + 1).await;
         cluster.heal();
         cluster.assert_converged().await;
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let test = async { timeout(Duration::from_secs(180), test).await };
-    runtime.block_on(test).expect("the test ends within three minutes");
+    });
 }

@@ -2,10 +2,11 @@
 
 use quorate::{
     AdminClient, ApplyContext, BackupInfo, ClientAccess, ClientListener, ClientListenerConfig, Engine,
-    FileLog, LocalNetwork, MemoryLog, NewCluster, Node, NodeId, Permission, Queryable, RestoreListener,
-    StateMachine, restore_backup, snapshot_with_serde,
+    FileLog, LocalNetwork, NewCluster, Node, NodeId, Permission, Queryable, RestoreListener, StateMachine,
+    restore_backup, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::nodes::{local_node, lone_node};
 use tokio::io::{AsyncReadExt, copy, duplex};
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};
@@ -51,11 +52,8 @@ fn admin(address: impl ToString) -> AdminClient {
 /// Three members with a long text, and a client listener on the first.
 async fn cluster<E: Engine>() -> (Vec<Node<Text>>, ClientListener) {
     let network = LocalNetwork::new();
-    let start = |id: u64| {
-        let builder = Node::builder("texts", id, [1, 2, 3], Text::default()).storage(MemoryLog::new());
-        builder.transport(network.transport(id)).engine::<E>().start().unwrap()
-    };
-    let nodes = [1, 2, 3].map(start).to_vec();
+    let node = |id| local_node(&network, "texts", id, &[1, 2, 3], Text::default());
+    let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap()).to_vec();
     nodes[0].propose(LETTERS).await.unwrap();
     let listener = ClientListenerConfig::default().open_with_access(ANY, nodes[0].clone(), operators());
     (nodes, listener.await.unwrap())
@@ -110,8 +108,8 @@ pub(crate) async fn a_slow_backup_holds_up_nobody_and_begins_a_new_cluster<E: En
     let (restored, ()) = join!(restoring, sending);
     TcpListener::bind(address).await.expect("the node may listen there at once");
     assert_eq!(restored.0.len() as u64, LETTERS);
-    let node = Node::builder("texts-2", 1, [1], restored).storage(FileLog::open(folder.path()).unwrap());
-    let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
+    let node = lone_node("texts-2", restored).storage(FileLog::open(folder.path()).unwrap());
+    let node = node.engine::<E>().start().unwrap();
     assert_eq!(node.propose(1).await, Ok(LETTERS + 1));
 }
 

@@ -1,6 +1,5 @@
 //! Three members with files and client ports, on a network that can be cut.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tests::nodes::local_node;
 
 /// A counter that can be asked for its value.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -40,15 +39,6 @@ impl Queryable for Counter {
     }
 }
 
-/// Runs a test within a runtime of its own, and for so long at most.
-pub(crate) fn in_time(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let longest = Duration::from_secs(240) + crate::exactly_once::duration();
-        timeout(longest, test).await.expect("the test ends in time");
-    });
-}
-
 /// The initial members, and those that may replace them.
 const MEMBERS_MAX: usize = 6;
 
@@ -75,11 +65,9 @@ impl Cluster {
     /// Starts a member. Those beyond the three initial members wait to be added.
     pub(crate) async fn run<E: Engine>(&mut self, id: u64) {
         let at = id as usize - 1;
-        let builder = Node::builder("counters", id, [1, 2, 3], Counter::default())
-            .storage(FileLog::open(self.dir.path().join(id.to_string())).unwrap())
-            .transport(self.network.transport(id))
-            .engine::<E>();
-        let node = if id > 3 { builder.join().start() } else { builder.start() }.unwrap();
+        let log = FileLog::open(self.dir.path().join(id.to_string())).unwrap();
+        let node = local_node(&self.network, "counters", id, &[1, 2, 3], Counter::default());
+        let node = node.storage(log).engine::<E>().start().unwrap();
         assert_eq!(node.status().engine, E::NAME);
         let port = open(self.addresses[at], &node, self.options).await;
         self.addresses[at] = port.local_addr();

@@ -4,35 +4,30 @@ use quorate::{
     AdminClient, Client, ClientAccess, ClientConfig, ClientCredentials, ClientListenerConfig,
     ClientPortOptions, ClientTls, DefaultEngine, ListenerTls, Permission, Remote, Secret,
 };
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use tests::authority::Authority;
 
-use crate::cluster::{Cluster, Counter, LONG, in_time};
+use crate::cluster::{Cluster, Counter, LONG};
 
 #[test]
 fn clients_and_operators_use_tls() {
-    in_time(encrypted());
+    crate::run(encrypted);
 }
 
 async fn encrypted() {
-    let mut params = CertificateParams::new([]).unwrap();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let key = KeyPair::generate().unwrap();
-    let names = ["node-1.counters.quorate", "127.0.0.1"].map(str::to_owned);
-    let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &authority).unwrap().pem();
-    let (certificate, key) = (certificate.as_bytes(), key.serialize_pem());
+    let authority = Authority::default();
+    let [certificate, key] = authority.issue(&["node-1.counters.quorate", "127.0.0.1"]);
 
     let cluster = Cluster::start::<DefaultEngine>(ClientPortOptions::default()).await;
     let (authority, secret) = (authority.pem(), Secret::new("a secret of services").unwrap());
-    let tls = ListenerTls::from_pem(certificate, key.as_bytes()).unwrap();
-    let tls = tls.admit_pem(Permission::Administer, authority.as_bytes()).unwrap();
+    let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
+    let tls = tls.admit_pem(Permission::Administer, &authority).unwrap();
     let access = ClientAccess::default().tls(tls).secret(Permission::Write, secret.clone());
     let listener =
         ClientListenerConfig::default().open_with_access("127.0.0.1:0", cluster.node(1).clone(), access);
     let listener = listener.await.unwrap();
     let address = listener.local_addr().to_string();
 
-    let tls = ClientTls::from_pem(authority.as_bytes()).unwrap();
+    let tls = ClientTls::from_pem(&authority).unwrap();
     let service = ClientCredentials::from(tls.clone()).secret(secret);
     let members = Remote::members_with_credentials("counters", [(1_u64, &address)], service.clone());
     let client: Client<Counter> = Client::with_config(members, ClientConfig::default());
@@ -43,6 +38,6 @@ async fn encrypted() {
 
     let refused = AdminClient::with_credentials("", [&address], service).take_snapshot().await.unwrap_err();
     assert!(refused.to_string().contains("may write, not administer"), "{refused}");
-    let operator = tls.certificate_pem(certificate, key.as_bytes()).unwrap();
+    let operator = tls.certificate_pem(&certificate, &key).unwrap();
     AdminClient::with_credentials("", [&address], operator).take_snapshot().await.unwrap();
 }

@@ -20,6 +20,14 @@ fn hello(cluster: &str) -> Vec<u8> {
     [b"qrclnt01", &[cluster.len() as u8][..], cluster.as_bytes()].concat()
 }
 
+/// A connection to the first member, which has welcomed it.
+async fn welcomed(cluster: &Cluster) -> TcpStream {
+    let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
+    stream.write_all(&hello("counters")).await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap(), 0);
+    stream
+}
+
 /// Everything that the listener sends before it closes the connection.
 async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
     let mut words = Vec::new();
@@ -104,9 +112,7 @@ pub(crate) async fn answers_that_nobody_reads_are_dropped_and_can_be_asked_for_a
     let client: Client<Counter> = Client::remote("counters", member, quick());
     client.execute(&0).await.unwrap();
 
-    let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
-    stream.write_all(&hello("counters")).await.unwrap();
-    assert_eq!(stream.read_u8().await.unwrap(), 0);
+    let mut stream = welcomed(&cluster).await;
     stream.write_all(&in_session(0, SessionOp::Open { idle_max_ms: 60_000 }, &[])).await.unwrap();
     let (_, mut opened) = reply(&mut stream).await;
     opened.advance(8);
@@ -148,9 +154,7 @@ pub(crate) async fn a_member_that_is_gone_delays_no_read<E: Engine>() {
 pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine>() {
     let few = ClientPortOptions { connections_max: 1, ..ClientPortOptions::default() };
     let cluster = Cluster::start::<E>(few).await;
-    let mut first = TcpStream::connect(cluster.address(1)).await.unwrap();
-    first.write_all(&hello("counters")).await.unwrap();
-    assert_eq!(first.read_u8().await.unwrap(), 0);
+    let _first = welcomed(&cluster).await;
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
     second.write_all(&hello("counters")).await.unwrap();
     let refusal = String::from_utf8_lossy(&last_words(&mut second).await).into_owned();
@@ -170,9 +174,7 @@ pub(crate) async fn a_port_serves_with_extreme_options_or_does_not_open<E: Engin
 /// Its machine may be gone, which closes no connection.
 pub(crate) async fn a_quiet_client_is_looked_after<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
-    let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
-    stream.write_all(&hello("counters")).await.unwrap();
-    assert_eq!(stream.read_u8().await.unwrap(), 0);
+    let stream = welcomed(&cluster).await;
     #[cfg(target_os = "linux")]
     tokio::time::timeout(
         Duration::from_secs(60),

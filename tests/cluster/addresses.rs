@@ -1,8 +1,8 @@
 //! Addresses that operators give for members, over TCP.
 
-use quorate::{Engine, Error, Membership, MemoryLog, NodeId, Options, Tcp};
+use quorate::{Engine, Membership, MemoryLog, NodeId, Options, Tcp};
 
-use crate::ledger::{node_of, number};
+use crate::ledger::{node_of, number, refusal};
 
 pub(crate) async fn an_address_that_leads_nowhere_is_refused<E: Engine>() {
     let nobody: [(u64, String); 0] = [];
@@ -21,10 +21,7 @@ pub(crate) async fn an_address_that_leads_nowhere_is_refused<E: Engine>() {
             node.force_membership(at(none)).await,
         ];
         for answer in answers {
-            assert!(
-                matches!(&answer, Err(Error::Refused { reason }) if reason.contains("write")),
-                "{none}: {answer:?}"
-            );
+            assert!(refusal(answer).contains("write"), "{none}");
         }
     }
 }

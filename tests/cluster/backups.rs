@@ -1,13 +1,13 @@
 //! Backups of clusters at work, and the clusters that begin with them.
 
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quorate::{
     ApplyContext, BackupError, BackupInfo, Engine, Error, Failure, FileLog, LocalNetwork, LogStorage,
-    LogTime, MemoryLog, NewCluster, Node, NodeId, Options, Payload, SessionAnswer, SessionOp, Snapshot,
+    LogTime, MemoryLog, NewCluster, NodeId, Options, Payload, SerdeSnapshot, SessionAnswer, SessionOp,
     StateMachine, StorageError, restore_backup, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, member, number, on_network};
+use tests::nodes::local_node;
 use tests::{stop, watched::Watched};
 
 const NEW: &str = "ledger-anew";
@@ -23,10 +24,22 @@ fn new_cluster(members: &[u64]) -> NewCluster {
     NewCluster { name: NEW.to_owned(), members: members.iter().copied().map(NodeId).collect() }
 }
 
-/// A member of the new cluster, with this log.
-fn start<E: Engine>(network: &LocalNetwork, id: u64, log: impl LogStorage) -> Node<Ledger> {
-    let builder = Node::builder(NEW, id, [1, 2, 3], Ledger::default()).storage(log);
-    builder.transport(network.transport(id)).engine::<E>().start().unwrap()
+/// Lets the only member of a new cluster begin with this backup, on that log.
+async fn restore<E: Engine>(backup: &[u8], log: impl LogStorage) -> Result<Ledger, BackupError> {
+    let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(1), log));
+    restore_backup::<E, _>("ledger", from, &new_cluster(&[1]), to, Ledger::default()).await
+}
+
+/// The backup of a cluster that has written these numbers, and has stopped since.
+async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
+    let nodes = in_memory::<E>(&Options::default());
+    for count in numbers {
+        nodes[0].propose(number(count)).await.unwrap();
+    }
+    let mut backup = Vec::new();
+    nodes[0].backup(&mut backup).await.unwrap();
+    stop(nodes).await;
+    backup
 }
 
 /// Three members on another engine begin with the backup. Their states, once each has answered a read.
@@ -39,7 +52,8 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
         let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default()).await.unwrap();
         assert!(!machine.0.is_empty());
     }
-    let nodes = [1, 2, 3].map(|id| start::<E>(&network, id, log(id)));
+    let node = |id| local_node(&network, NEW, id, &[1, 2, 3], Ledger::default()).storage(log(id));
+    let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap());
     let held = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
     // A client that has not heard the answer to its last command asks again.
     let (op, command) = retried;
@@ -58,9 +72,8 @@ pub(crate) async fn a_backup_under_load_lacks_nothing_on_any_engine<E: Engine>()
     let (_, session) =
         nodes[0].propose_in_session(SessionOp::Open { idle_max_ms: 3_600_000 }, Bytes::new()).await.unwrap();
     let SessionAnswer::Opened(session) = session else { panic!("{session:?} instead of a session") };
-    let mut command = BytesMut::new();
-    number(0).encode(&mut command).unwrap();
-    let retried = (SessionOp::Command { session, sequence: 1, acknowledged: 1 }, command.freeze());
+    let command = number(0).into_bytes().unwrap();
+    let retried = (SessionOp::Command { session, sequence: 1, acknowledged: 1 }, command);
     nodes[0].propose_in_session(retried.0, retried.1.clone()).await.unwrap();
     let writer = nodes[0].clone();
     let (tell, mut answered) = tokio::sync::watch::channel(0);
@@ -128,9 +141,7 @@ pub(crate) async fn newer_snapshots_and_a_stop_do_not_break_a_slow_backup<E: Eng
     let (info, backup) = tokio::join!(nodes[0].backup(to), others);
     let info = info.unwrap();
     assert_eq!(BackupInfo::read(&*backup).await.unwrap(), info);
-    let new = (NodeId(1), MemoryLog::new());
-    let from = Cursor::new(backup);
-    let state = restore_backup::<E, _>("ledger", from, &new_cluster(&[1]), new, Ledger::default()).await;
+    let state = restore::<E>(&backup, MemoryLog::new()).await;
     assert!(state.unwrap().0.starts_with(&many));
     let ended = nodes[0].backup_local(Vec::new()).await;
     assert!(matches!(ended, Err(Error::Stopped { .. })), "{ended:?}");
@@ -150,18 +161,13 @@ pub(crate) async fn without_a_leader_a_member_backs_up_what_it_has<E: Engine>() 
     let refused = nodes[0].backup(&mut backup).await;
     assert!(matches!(refused, Err(Error::NoLeader { .. })) && backup.is_empty(), "{refused:?}");
     nodes[0].backup_local(&mut backup).await.unwrap();
-    let (from, to) = (Cursor::new(backup), (NodeId(1), MemoryLog::new()));
-    let state = restore_backup::<E, _>("ledger", from, &new_cluster(&[1]), to, Ledger::default()).await;
+    let state = restore::<E>(&backup, MemoryLog::new()).await;
     assert_eq!(state.unwrap().0, (0..20).collect::<Vec<_>>());
     stop(nodes).await;
 }
 
 pub(crate) async fn a_restore_that_is_given_up_leaves_the_log_empty<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
-    nodes[0].propose(number(0)).await.unwrap();
-    let mut backup = Vec::new();
-    nodes[0].backup(&mut backup).await.unwrap();
-    stop(nodes).await;
+    let backup = backup_of::<E>([0]).await;
     let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
     let (mut sender, stalled) = tokio::io::duplex(backup.len());
     sender.write_all(&backup[..backup.len() - 1]).await.unwrap();
@@ -169,20 +175,13 @@ pub(crate) async fn a_restore_that_is_given_up_leaves_the_log_empty<E: Engine>()
     let restoring = restore_backup::<E, _>("ledger", stalled, &new, to, Ledger::default());
     timeout(Duration::from_millis(300), restoring).await.err().expect("the last byte does not come");
     // The folder is free a moment later, although the connection is still open.
-    loop {
-        let log = match FileLog::open(dir.path()) {
-            Ok(log) => log,
-            Err(StorageError::Locked { .. }) => {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                continue;
-            }
-            Err(error) => panic!("{error}"),
-        };
-        let (from, to) = (Cursor::new(backup), (NodeId(1), log));
-        let ledger = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default()).await.unwrap();
-        assert_eq!(ledger.0, [0]);
-        return;
-    }
+    let log = loop {
+        match FileLog::open(dir.path()) {
+            Err(StorageError::Locked { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
+            opened => break opened.unwrap(),
+        }
+    };
+    assert_eq!(restore::<E>(&backup, log).await.unwrap().0, [0]);
 }
 
 /// Takes the same commands as [`Ledger`], and has another state.
@@ -215,21 +214,15 @@ impl StateMachine for Greetings {
 #[derive(Default)]
 struct Blind;
 
-impl Snapshot for Blind {
-    fn write_to(self, _: &mut dyn Write) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 impl StateMachine for Blind {
     type Command = (u64, Vec<u8>);
     type Response = ();
-    type Snapshot = Self;
+    type Snapshot = SerdeSnapshot<()>;
 
     fn apply(&mut self, _: ApplyContext, _: Self::Command) {}
 
-    fn snapshot(&self) -> Self {
-        Self
+    fn snapshot(&self) -> Self::Snapshot {
+        SerdeSnapshot(())
     }
 
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
@@ -253,13 +246,7 @@ pub(crate) async fn a_backup_that_does_not_fit_is_refused_by_name<E: Engine>() {
         assert!(log().snapshots().latest().await.unwrap().is_none());
         error.to_string()
     }
-    let nodes = in_memory::<E>(&Options::default());
-    for count in 0..20 {
-        nodes[0].propose(number(count << 40)).await.unwrap();
-    }
-    let mut backup = Vec::new();
-    nodes[0].backup(&mut backup).await.unwrap();
-    stop(nodes).await;
+    let mut backup = backup_of::<E>((0..20).map(|count| count << 40)).await;
     let told = refused::<E, Ledger>("bills", NEW, &backup).await;
     assert!(told.contains("of cluster ledger, not of bills"), "{told}");
     let told = refused::<E, Ledger>("ledger", "ledger", &backup).await;
@@ -279,13 +266,9 @@ pub(crate) async fn a_backup_that_does_not_fit_is_refused_by_name<E: Engine>() {
     let told = refused::<E, Blind>("ledger", NEW, &backup).await;
     assert!(told.contains("something else follows"), "{told}");
     backup.pop();
-    let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
-    let restore = async || {
-        let (from, to) = (Cursor::new(backup.clone()), (NodeId(1), FileLog::open(dir.path()).unwrap()));
-        restore_backup::<E, _>("ledger", from, &new, to, Ledger::default()).await
-    };
-    restore().await.unwrap();
-    let twice: Result<Ledger, BackupError> = restore().await;
+    let dir = tempfile::tempdir().unwrap();
+    restore::<E>(&backup, FileLog::open(dir.path()).unwrap()).await.unwrap();
+    let twice = restore::<E>(&backup, FileLog::open(dir.path()).unwrap()).await;
     assert!(twice.err().unwrap().to_string().contains("not empty"));
 }
 
@@ -297,18 +280,16 @@ pub(crate) async fn what_an_interrupted_restore_left_is_not_begun_with<E: Engine
     nodes[0].propose(number(2)).await.unwrap();
     nodes[0].backup(&mut newer).await.unwrap();
     stop(nodes).await;
-    let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
+    let dir = tempfile::tempdir().unwrap();
     let log = || FileLog::open(dir.path()).unwrap();
     // The machine dies after the snapshot was stored, and before the log begins with it.
     let dies = |_: &_| {
         let source = Arc::new(io::Error::other("the machine dies"));
         Err(StorageError::Io { what: "cannot write", path: "log".into(), source })
     };
-    let to = (NodeId(1), Watched(log(), dies));
-    let ended = restore_backup::<E, _>("ledger", Cursor::new(newer), &new, to, Ledger::default()).await;
+    let ended = restore::<E>(&newer, Watched(log(), dies)).await;
     assert!(ended.err().unwrap().to_string().contains("the machine dies"));
-    let to = (NodeId(1), log());
-    let refused = restore_backup::<E, _>("ledger", Cursor::new(older), &new, to, Ledger::default()).await;
+    let refused = restore::<E>(&older, log()).await;
     let refused = refused.err().expect("the node would start with the newer state").to_string();
     assert!(refused.contains("it is not empty"), "{refused}");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{join_all, select_all};
 use quorate::{
     ApplyOn, Engine, Error, FileLog, Index, LocalNetwork, LogStorage, MemoryLog, NewCluster, Node, NodeId,
-    Options, Status, SystemClock, Transport, UnsafeRecovery,
+    Options, Status, SystemClock, UnsafeRecovery,
 };
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
@@ -28,28 +28,25 @@ fn log(dir: &Path) -> FileLog {
 fn fused<E: Engine>(
     (id, members): (u64, &[u64]),
     log: impl LogStorage,
-    transport: impl Transport,
-    fuse: &Fuse,
-) -> Node<Ledger> {
-    fused_with::<E>((id, members), log, transport, fuse, Options::default())
-}
-
-fn fused_with<E: Engine>(
-    (id, members): (u64, &[u64]),
-    log: impl LogStorage,
-    transport: impl Transport,
+    network: &LocalNetwork,
     fuse: &Fuse,
     options: Options,
 ) -> Node<Ledger> {
     Node::builder("ledger", id, members.to_vec(), Ledger::default())
         .options(options)
         .storage(Fused(log, fuse.clone()))
-        .transport(Fused(transport, fuse.clone()))
+        .transport(Fused(network.transport(id), fuse.clone()))
         .clock(Fused(SystemClock::new(), fuse.clone()))
         .engine::<Fused<E>>()
         .engine_options(Fused(E::Options::default(), fuse.clone()))
         .start()
         .unwrap()
+}
+
+fn three_fused<E: Engine>(network: &LocalNetwork, fuses: &[Fuse; 3], options: &Options) -> [Node<Ledger>; 3] {
+    [1, 2, 3].map(|id: u64| {
+        fused::<E>((id, &[1, 2, 3]), MemoryLog::new(), network, &fuses[id as usize - 1], options.clone())
+    })
 }
 
 /// The cause that the node reports once it has stopped.
@@ -70,10 +67,7 @@ pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>()
     let others = [Part::Send, Part::Arrival, Part::Clock, Part::Timer, Part::Engine];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
         let (network, fuses) = (LocalNetwork::new(), [(); 3].map(|()| Fuse::default()));
-        let nodes = [1, 2, 3].map(|id: u64| {
-            let fuse = &fuses[id as usize - 1];
-            fused::<E>((id, &[1, 2, 3]), MemoryLog::new(), network.transport(id), fuse)
-        });
+        let nodes = three_fused::<E>(&network, &fuses, &Options::default());
         let first = leader(&nodes).await;
         fuses[first.id().0 as usize - 1].light(part);
         let (write, read) = (first.propose(number(1)), first.read(|_| ()));
@@ -94,8 +88,13 @@ pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>()
 
 pub(crate) async fn a_supervised_task_that_panics_ends_its_node_with_the_cause<E: Engine>() {
     // Without the other members, the write waits.
-    let node =
-        fused::<E>((1, &[1, 2, 3]), MemoryLog::new(), LocalNetwork::new().transport(1), &Fuse::default());
+    let node = fused::<E>(
+        (1, &[1, 2, 3]),
+        MemoryLog::new(),
+        &LocalNetwork::new(),
+        &Fuse::default(),
+        Options::default(),
+    );
     node.supervise("a task that ends", async {}).await;
     let write = node.propose(number(1));
     node.supervise("the janitor", async { panic!("on purpose") }).await;
@@ -116,7 +115,7 @@ pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: E
     let id = 7000 + E::NAME.0.len() as u64;
     for part in [Part::LogWrite, Part::Timer] {
         let fuse = Fuse::default();
-        let node = fused::<E>((id, &[id]), log(dir.path()), LocalNetwork::new().transport(id), &fuse);
+        let node = fused::<E>((id, &[id]), log(dir.path()), &LocalNetwork::new(), &fuse, Options::default());
         node.propose(number(1)).await.unwrap();
         fuse.light(part);
         drop(node.propose(number(2)));
@@ -129,7 +128,7 @@ pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: E
 
 pub(crate) async fn a_snapshot_storage_that_panics_ends_its_node_with_the_cause<E: Engine>() {
     let fuse = Fuse::default();
-    let node = fused::<E>((1, &[1]), MemoryLog::new(), LocalNetwork::new().transport(1), &fuse);
+    let node = fused::<E>((1, &[1]), MemoryLog::new(), &LocalNetwork::new(), &fuse, Options::default());
     node.propose(number(1)).await.unwrap();
     fuse.light(Part::Snapshots);
     let error = timeout(PATIENCE, node.take_snapshot()).await.expect("it is answered").unwrap_err();
@@ -233,10 +232,7 @@ impl Behind {
         options.timing.election_timeout_min = Duration::from_millis(100);
         options.timing.election_timeout_max = Duration::from_millis(300);
         let network = LocalNetwork::new();
-        let nodes = [1, 2, 3].map(|id: u64| {
-            let (transport, fuse) = (network.transport(id), &fuses[id as usize - 1]);
-            fused_with::<E>((id, &[1, 2, 3]), MemoryLog::new(), transport, fuse, options.clone())
-        });
+        let nodes = three_fused::<E>(&network, &fuses, &options);
         nodes[0].propose(number(1)).await.unwrap();
         network.isolate(3);
         for _ in 0..3 {

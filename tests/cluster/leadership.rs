@@ -1,20 +1,13 @@
 //! Leadership that moves because it is meant to.
 
-use std::time::Duration;
+use quorate::{Engine, NodeId, Role};
 
-use quorate::{Engine, LocalNetwork, MemoryLog, NodeId, Options, Role, Timing};
-
-use crate::ledger::{member, number};
+use crate::ledger::{led_by_the_first, number};
 
 /// Nodes 2 and 3 start an election only after an hour without a leader. So node 1 leads first, and every
 /// later leader got its leadership by a transfer.
 pub(crate) async fn it_moves_on_request_and_before_a_shutdown<E: Engine>() {
-    let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
-    let timing = Timing { election_timeout_min: hour, election_timeout_max: hour, ..Timing::default() };
-    let patient = Options { timing, request_deadline: hour, ..Options::default() };
-    let start = |id, options: &Options| member::<E, _>(&network, id, MemoryLog::new(), options);
-    let [one, two, _three] = [start(1, &Options::default()), start(2, &patient), start(3, &patient)];
-    assert_eq!(one.wait_for_leader().await, Ok(NodeId(1)));
+    let [one, two, _three] = led_by_the_first::<E>().await;
     one.propose(number(1)).await.unwrap();
     two.transfer_leadership(Some(NodeId(2))).await.unwrap();
     let led = two.watch().wait_for(|status| status.role == Role::Leader).await.unwrap().generation;

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use quorate::{
-    ApplyContext, Engine, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog, Node, Options,
-    RecoveryMode, StateMachine, Tcp, Transport, snapshot_with_serde,
+    ApplyContext, Engine, Error, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog, Node, NodeId,
+    Options, RecoveryMode, StateMachine, Tcp, Timing, Transport, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::time::timeout;
 
-use tests::engines::{Needs, can_take};
 use tests::ports::free_ports;
 
 /// Appends numbers; a few of them do more.
@@ -42,20 +40,18 @@ impl StateMachine for Ledger {
 pub(crate) const SHORT_SEGMENTS: FileLogOptions =
     FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
 
-/// Runs a test on an engine that supports it, within a runtime and three minutes. Prints the engine.
-pub(crate) fn on_engine<E: Engine>(name: &str, needs: Needs, test: impl AsyncFnOnce()) {
-    if !can_take::<E>(name, needs) {
-        return;
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        timeout(Duration::from_secs(180), test()).await.expect("the test ends within three minutes");
-    });
-}
-
 /// A write of a number.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {
     (number, Vec::new())
+}
+
+/// Why a request was refused.
+#[track_caller]
+pub(crate) fn refusal(answer: Result<(), Error>) -> String {
+    match answer {
+        Err(Error::Refused { reason }) => reason,
+        other => panic!("not refused: {other:?}"),
+    }
 }
 
 /// Three nodes in memory.
@@ -66,6 +62,17 @@ pub(crate) fn in_memory<E: Engine>(options: &Options) -> [Node<Ledger>; 3] {
 /// Three nodes in memory, on a network that can be cut.
 pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, options: &Options) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id| member::<E, _>(network, id, MemoryLog::new(), options))
+}
+
+/// Three nodes in memory, of which the first leads. The others start an election, or give a request up, only after an hour.
+pub(crate) async fn led_by_the_first<E: Engine>() -> [Node<Ledger>; 3] {
+    let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
+    let timing = Timing { election_timeout_min: hour, election_timeout_max: hour, ..Timing::default() };
+    let patient = Options { timing, request_deadline: hour, ..Options::default() };
+    let start = |id, options: &Options| member::<E, _>(&network, id, MemoryLog::new(), options);
+    let nodes = [start(1, &Options::default()), start(2, &patient), start(3, &patient)];
+    assert_eq!(nodes[0].wait_for_leader().await, Ok(NodeId(1)));
+    nodes
 }
 
 /// One of three nodes in memory, on a storage of one's own.

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate::{
-    ApplyContext, CompactionPolicy, Engine, Error, Failure, FileLog, Index, LocalNetwork, MemoryLog, Node,
-    Options, SerdeSnapshot, SessionOp, StartError, StateMachine, Status, snapshot_with_serde,
+    ApplyContext, CompactionPolicy, Engine, Error, Failure, FileLog, Index, LocalNetwork, Node, Options,
+    SerdeSnapshot, SessionOp, StartError, StateMachine, Status, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::nodes::{local_node, lone_node};
 
 use crate::ledger::SHORT_SEGMENTS;
 
@@ -66,12 +67,8 @@ impl StateMachine for Diary {
 
 fn diary<E: Engine>(dir: &Path, machine: Diary) -> Result<Node<Diary>, StartError> {
     let eager = CompactionPolicy { snapshot_every_entries: 7, keep_bytes: 0, ..CompactionPolicy::default() };
-    Node::builder("diary", 1, [1], machine)
-        .storage(FileLog::open(dir)?)
-        .transport(LocalNetwork::new().transport(1))
-        .engine::<E>()
-        .options(Options { compaction: eager, ..Options::default() })
-        .start()
+    let node = lone_node("diary", machine).storage(FileLog::open(dir)?).engine::<E>();
+    node.options(Options { compaction: eager, ..Options::default() }).start()
 }
 
 pub(crate) async fn a_machine_that_keeps_its_state_is_not_replayed<E: Engine>() {
@@ -130,11 +127,11 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
     let dir = tempfile::tempdir().unwrap();
     let eager = CompactionPolicy { snapshot_every_entries: 5, keep_bytes: 0, ..CompactionPolicy::default() };
     for incarnation in 0..2 {
-        let builder = Node::builder("forgetful", 1, [1], Forgetful::default());
+        let builder = lone_node("forgetful", Forgetful::default());
         // Builds for development do so of themselves.
         let builder = if cfg!(debug_assertions) { builder } else { builder.proofread_snapshots() };
         let log = FileLog::open_with(dir.path(), SHORT_SEGMENTS).unwrap();
-        let node = builder.storage(log).transport(LocalNetwork::new().transport(1)).engine::<E>();
+        let node = builder.storage(log).engine::<E>();
         let node = node.options(Options { compaction: eager, ..Options::default() }).start().unwrap();
         for add in 1..=20 {
             assert_eq!(node.propose(1).await, Ok(incarnation * 20 + add), "nothing is lost");
@@ -178,13 +175,8 @@ pub(crate) async fn a_replica_whose_state_differs_stops_and_names_the_entry<E: E
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| {
         let mistakes_at = (id == 2).then_some(13);
-        Node::builder("sums", id, [1, 2, 3], Sum { sum: 0, mistakes_at })
-            .storage(MemoryLog::new())
-            .transport(network.transport(id))
-            .engine::<E>()
-            .options(Options { compare_every_entries: 5, ..Options::default() })
-            .start()
-            .unwrap()
+        let node = local_node(&network, "sums", id, &[1, 2, 3], Sum { sum: 0, mistakes_at }).engine::<E>();
+        node.options(Options { compare_every_entries: 5, ..Options::default() }).start().unwrap()
     });
     let sound = &nodes[0];
     for add in 0..13 {

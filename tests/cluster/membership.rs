@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::{
-    Engine, Error, LocalNetwork, Membership, MemoryLog, Node, NodeId, Options, Role, Status, Timing,
-};
+use quorate::{Engine, Error, LocalNetwork, Membership, MemoryLog, Node, NodeId, Options, Role, Status};
 use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 
-use crate::ledger::{Ledger, alone, member, number};
+use crate::ledger::{Ledger, alone, led_by_the_first, number, refusal};
 use tests::engines::{Needs, can_take};
+use tests::nodes::local_node;
 
 /// Nodes in memory, by their ids.
 struct Members {
@@ -27,16 +26,21 @@ impl Members {
         members
     }
 
+    /// Three members, and the one that leads.
+    async fn led<E: Engine>() -> (Self, u64) {
+        let members = Self::found::<E>(&[1, 2, 3]);
+        let leader = members.node(1).wait_for_leader().await.unwrap().0;
+        (members, leader)
+    }
+
     /// A node that waits to be added.
     fn join<E: Engine>(&mut self, id: u64) {
         self.start::<E>(id, &[id], true);
     }
 
     fn start<E: Engine>(&mut self, id: u64, initial_members: &[u64], joins: bool) {
-        let builder = Node::builder("ledger", id, initial_members.to_vec(), Ledger::default())
-            .storage(MemoryLog::new())
-            .transport(self.network.transport(id))
-            .engine::<E>();
+        let builder =
+            local_node(&self.network, "ledger", id, initial_members, Ledger::default()).engine::<E>();
         let builder = if joins { builder.join() } else { builder };
         self.nodes.insert(id, builder.start().unwrap());
     }
@@ -165,8 +169,7 @@ pub(crate) async fn all_three_nodes_are_replaced_one_by_one_under_load<E: Engine
 }
 
 pub(crate) async fn a_removed_node_stops_disturbing<E: Engine>() {
-    let members = Members::found::<E>(&[1, 2, 3]);
-    let leader = members.node(1).wait_for_leader().await.unwrap().0;
+    let (members, leader) = Members::led::<E>().await;
     let removed = leader % 3 + 1;
     let stays = members.node(leader);
     stays.propose(number(1)).await.unwrap();
@@ -181,8 +184,7 @@ pub(crate) async fn a_removed_node_stops_disturbing<E: Engine>() {
 }
 
 pub(crate) async fn the_leader_itself_is_removed_and_hands_over<E: Engine>() {
-    let members = Members::found::<E>(&[1, 2, 3]);
-    let leader = members.node(1).wait_for_leader().await.unwrap().0;
+    let (members, leader) = Members::led::<E>().await;
     let stays: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
     members.node(stays[0]).propose(number(1)).await.unwrap();
     members.node(leader).remove(leader).await.unwrap();
@@ -197,25 +199,20 @@ pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
     let members = Members::found::<E>(&[1, 2, 3]);
     let node = members.node(2);
     node.propose(number(1)).await.unwrap();
-    let refused = |result: Result<(), Error>| match result {
-        Err(Error::Refused { reason }) => reason,
-        other => panic!("not refused: {other:?}"),
-    };
-    assert!(refused(node.promote(9).await).contains("no member"));
-    assert!(refused(node.remove(9).await).contains("no member"));
+    assert!(refusal(node.promote(9).await).contains("no member"));
+    assert!(refusal(node.remove(9).await).contains("no member"));
     let nobody = Membership::new([], [], [NodeId(1)]).unwrap();
-    assert!(refused(node.change_membership(nobody.clone()).await).contains("without voters"));
-    assert!(refused(node.force_membership(nobody).await).contains("without voters"));
-    assert!(refused(node.force_remove(9).await).contains("no member"));
-    assert!(refused(node.add_learner(1, "").await).contains("is a voter already"));
+    assert!(refusal(node.change_membership(nobody.clone()).await).contains("without voters"));
+    assert!(refusal(node.force_membership(nobody).await).contains("without voters"));
+    assert!(refusal(node.force_remove(9).await).contains("no member"));
+    assert!(refusal(node.add_learner(1, "").await).contains("is a voter already"));
     assert!(node.members().await.unwrap().has_same_members(&voters([1, 2, 3])));
 }
 
 /// A node loses its disk and is started as before. It is refused, reports that, and does not disturb the others; then it is removed and
 /// added again, while it runs.
 pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engine>() {
-    let mut members = Members::found::<E>(&[1, 2, 3]);
-    let leader = members.node(1).wait_for_leader().await.unwrap().0;
+    let (mut members, leader) = Members::led::<E>().await;
     let (wiped, stays) = (leader % 3 + 1, members.node(leader));
     stays.propose(number(1)).await.unwrap();
     let known = stays
@@ -256,8 +253,7 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
 /// A removed node knows it from its own log; or, if it was away, from the others. So do its clients.
 pub(crate) async fn a_removed_node_says_so<E: Engine>() {
     callers_of_a_removed_member_do_not_wait::<E>().await;
-    let mut members = Members::found::<E>(&[1, 2, 3]);
-    let leader = members.node(1).wait_for_leader().await.unwrap().0;
+    let (mut members, leader) = Members::led::<E>().await;
     let (gone, stays) = (members.node(leader % 3 + 1), members.node(leader));
     let told = async |by_others: Option<bool>| {
         let mut status = gone.watch();
@@ -294,26 +290,17 @@ pub(crate) async fn without_the_capability_the_request_is_refused<E: Engine>() {
     let node = members.node(1);
     node.propose(number(1)).await.unwrap();
     if !E::CAPABILITIES.membership_change {
-        let refused = node.add_learner(2, "").await.unwrap_err();
-        assert!(
-            matches!(&refused, Error::Refused { reason } if reason.contains("does not support")),
-            "{refused}"
-        );
+        assert!(refusal(node.add_learner(2, "").await).contains("does not support"));
     }
     if !E::CAPABILITIES.leadership_transfer {
-        let refused = node.transfer_leadership(None).await.unwrap_err();
-        assert!(
-            matches!(&refused, Error::Refused { reason } if reason.contains("does not support")),
-            "{refused}"
-        );
+        assert!(refusal(node.transfer_leadership(None).await).contains("does not support"));
     }
 }
 
 /// The leader that was to carry out a change fails before it could. The request at another node ends with an unknown outcome, long before
 /// the deadline of a change (15 min; a test here may take three).
 pub(crate) async fn a_change_whose_leader_is_lost_ends_in_moments<E: Engine>() {
-    let members = Members::found::<E>(&[1, 2, 3]);
-    let leader = members.node(1).wait_for_leader().await.unwrap().0;
+    let (members, leader) = Members::led::<E>().await;
     let asks = members.node(leader % 3 + 1);
     asks.add_learner(4, "").await.unwrap(); // no such node runs: it never catches up
     let change = tokio::spawn({
@@ -340,31 +327,20 @@ pub(crate) async fn members_that_no_entry_has_room_for_are_refused<E: Engine>() 
     let refused = loop {
         match node.add_learner(2 + added, format!("{address}{added:03}")).await {
             Ok(()) => added += 1,
-            Err(refused) => break refused,
+            refused => break refusal(refused),
         }
     };
-    assert!(
-        matches!(&refused, Error::Refused { reason } if reason.contains("an entry has room for 2000")),
-        "{refused}"
-    );
+    assert!(refused.contains("an entry has room for 2000"), "{refused}");
     assert_eq!(node.members().await.unwrap().learners().len() as u64, added);
     let many = Membership::new([NodeId(1)], [], (2..300).map(NodeId)).unwrap();
-    let refused = node.change_membership(many).await.unwrap_err();
-    assert!(
-        matches!(&refused, Error::Refused { reason } if reason.contains("an entry has room for 2000")),
-        "{refused}"
-    );
+    let refused = refusal(node.change_membership(many).await);
+    assert!(refused.contains("an entry has room for 2000"), "{refused}");
 }
 
 /// No member here starts an election, or considers itself removed without a report, within an hour: so a write at a removed member gets the
 /// error from that member at once, or waits until this test times out.
 async fn callers_of_a_removed_member_do_not_wait<E: Engine>() {
-    let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
-    let timing = Timing { election_timeout_min: hour, election_timeout_max: hour, ..Timing::default() };
-    let patient = Options { timing, request_deadline: hour, ..Options::default() };
-    let start = |id, options: &Options| member::<E, _>(&network, id, MemoryLog::new(), options);
-    let [one, _two, three] = [start(1, &Options::default()), start(2, &patient), start(3, &patient)];
-    assert_eq!(one.wait_for_leader().await, Ok(NodeId(1)));
+    let [one, _two, three] = led_by_the_first::<E>().await;
     three.propose(number(0)).await.unwrap();
     one.remove(3).await.unwrap();
     let upto = one.status().commit;

@@ -7,6 +7,7 @@ use quorate::{
 };
 
 use crate::ledger::{Ledger, member, number};
+use tests::nodes::local_node;
 use tests::stop;
 
 fn start<E: Engine>(dir: &Path) -> [Node<Ledger>; 3] {
@@ -76,10 +77,8 @@ async fn a_log_keeps_its_engine_where_none_is_named() {
     write_and_stop(start::<Raft>(dir.path()), 0..10).await;
     let network = LocalNetwork::new();
     let start = |id: u64, folder: &str| {
-        Node::builder("ledger", id, [1, 2, 3], Ledger::default())
-            .storage(FileLog::open(dir.path().join(folder)).unwrap())
-            .transport(network.transport(id))
-            .start()
+        let log = FileLog::open(dir.path().join(folder)).unwrap();
+        local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default()).storage(log).start()
     };
     let nodes = [1, 2, 3].map(|id| start(id, &id.to_string()).unwrap());
     nodes.iter().for_each(|node| assert_eq!(node.status().engine, Raft::NAME));

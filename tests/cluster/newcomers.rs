@@ -3,11 +3,10 @@
 use futures::future::try_join_all;
 use quorate::{Engine, MemoryLog, Node, Reach, Status, Tcp, TcpListener};
 
-use crate::ledger::{Ledger, number, on_engine};
-use tests::engines::Needs;
+use crate::ledger::{Ledger, number};
 
 /// A node refuses unknown nodes, and a new node has no log yet with the others' addresses.
-async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
+pub(crate) async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
     let mut listeners = try_join_all((1..=4).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let address = |listener: &TcpListener| listener.local_addr().to_string();
     let peers: Vec<(u64, String)> = (1..).zip(listeners.iter().map(address)).collect();
@@ -35,18 +34,3 @@ async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
     newcomer.watch().wait_for(is_met).await.unwrap();
     newcomer.propose(number(1)).await.unwrap();
 }
-
-macro_rules! newcomers {
-    ($name:ident, $engine:ty) => {
-        #[test]
-        fn $name() {
-            let test = a_new_node_that_knows_one_member_finds_the_others::<$engine>;
-            on_engine::<$engine>("newcomers::joins", Needs::MembershipChange, test);
-        }
-    };
-}
-
-#[cfg(feature = "raft")]
-newcomers!(a_newcomer_on_raft_finds_the_members, quorate::Raft);
-#[cfg(feature = "multi-paxos")]
-newcomers!(a_newcomer_on_multi_paxos_finds_the_members, quorate::MultiPaxos);

@@ -4,11 +4,9 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use quorate::{
-    ApplyContext, ApplyOn, Engine, LocalNetwork, MemoryLog, Node, NodeConfig, StateMachine,
-    snapshot_with_serde,
-};
+use quorate::{ApplyContext, ApplyOn, Engine, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
+use tests::nodes::lone_node;
 use tokio::time::timeout;
 
 use crate::endings::PATIENCE;
@@ -38,18 +36,8 @@ impl StateMachine for Sleeper {
     snapshot_with_serde!();
 }
 
-fn sleeper<E: Engine>(config: NodeConfig) -> Node<Sleeper> {
-    start::<E>(Sleeper::default(), config)
-}
-
 fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
-    Node::builder("sleeper", 1, [1], sleeper)
-        .storage(MemoryLog::new())
-        .transport(LocalNetwork::new().transport(1))
-        .engine::<E>()
-        .config(config)
-        .start()
-        .unwrap()
+    lone_node("sleeper", sleeper).engine::<E>().config(config).start().unwrap()
 }
 
 /// Applies quick commands until one runs on this thread, which is the runtime's only one. Returns their number.
@@ -68,7 +56,7 @@ async fn comes_here(node: &Node<Sleeper>) -> u64 {
 }
 
 pub(crate) async fn a_quick_state_machine_runs_on_the_task_until_a_command_is_slow<E: Engine>() {
-    let node = sleeper::<E>(NodeConfig::default());
+    let node = start::<E>(Sleeper(0), NodeConfig::default());
     let here = format!("{:?}", thread::current().id());
     let (_, first) = node.propose(0).await.unwrap();
     assert_ne!(first, here, "it has yet to prove quick");
@@ -88,7 +76,7 @@ pub(crate) async fn a_quick_state_machine_runs_on_the_task_until_a_command_is_sl
 }
 
 pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine>() {
-    let node = sleeper::<E>(NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
+    let node = start::<E>(Sleeper(0), NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
     let (_, first) = node.propose(0).await.unwrap();
     assert_ne!(first, format!("{:?}", thread::current().id()));
     for count in 2..3000 {
@@ -106,7 +94,8 @@ pub(crate) async fn a_state_machine_is_on_a_thread_while_it_says_that_it_may_blo
 }
 
 pub(crate) async fn a_snapshot_takes_no_command_along_to_its_thread<E: Engine>() {
-    let node = sleeper::<E>(NodeConfig::default().apply_on(Some(ApplyOn::Inline)).snapshot_every_entries(10));
+    let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).snapshot_every_entries(10);
+    let node = start::<E>(Sleeper(0), config);
     let here = format!("{:?}", thread::current().id());
     let mut written = 0;
     while written < 50 || node.status().snapshot.0 == 0 {

@@ -3,7 +3,8 @@
 use std::any::Any;
 use std::time::{Duration, Instant};
 
-use quorate::{Engine, Error, Index, LocalNetwork, MemoryLog, Node, Options, ReadLevel, Role};
+use quorate::{Engine, Error, Index, LocalNetwork, Node, Options, ReadLevel, Role};
+use tests::nodes::local_node;
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number, on_network};
@@ -104,9 +105,7 @@ fn with_leases<E: Engine>() -> E::Options {
 pub(crate) async fn a_leader_that_is_cut_off_answers_from_its_lease<E: Engine>() {
     let network = LocalNetwork::new();
     let start = |id: u64| -> Node<Ledger> {
-        let node = Node::builder("ledger", id, [1, 2, 3], Ledger::default())
-            .storage(MemoryLog::new())
-            .transport(network.transport(id));
+        let node = local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default());
         node.engine::<E>().engine_options(with_leases::<E>()).start().unwrap()
     };
     let nodes = [1, 2, 3].map(start);

@@ -1,7 +1,6 @@
 //! Which node sends snapshots: followers on behalf of their leader, and none to a member that is only a little behind.
 //! And what happens if the receiver fails in the middle.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -81,14 +80,17 @@ impl Cluster {
                 network.isolate(NodeId(if cut == 0 { id } else { cut }));
             }
         });
-        let folder: &Path = self.dir.path();
         let machine = Heavy { count: 0, weight: "x".repeat(5 << 19) };
         let node = Node::builder("heavy", id, [1, 2, 3], machine)
-            .storage(FileLog::open(folder.join(id.to_string())).unwrap())
+            .storage(FileLog::open(self.dir.path().join(id.to_string())).unwrap())
             .transport(transport)
             .engine::<E>()
             .options(options);
         self.nodes[at] = Some(node.start().unwrap());
+    }
+
+    async fn stop(&mut self, id: u64) {
+        self.nodes[id as usize - 1].take().expect("it runs").shutdown().await;
     }
 
     fn node(&self, id: u64) -> &Node<Heavy> {
@@ -104,9 +106,7 @@ impl Cluster {
         self.node(1).propose(1).await.unwrap();
         let leader = self.node(1).wait_for_leader().await.unwrap().0;
         let (follower, away) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-        if let Some(node) = self.nodes[away as usize - 1].take() {
-            node.shutdown().await;
-        }
+        self.stop(away).await;
         for _ in 0..100 {
             self.node(leader).propose(1).await.unwrap();
         }
@@ -175,16 +175,12 @@ pub(crate) async fn a_restarted_receiver_resumes_where_it_was<E: Engine>() {
     const PIECES: usize = 8;
     let mut cluster = Cluster::start::<E>();
     let (sender, other, away) = cluster.leave_one_behind().await;
-    if let Some(node) = cluster.nodes[other as usize - 1].take() {
-        node.shutdown().await; // so that only one is left to send
-    }
+    cluster.stop(other).await; // so that only one is left to send
     cluster.cut.store(away, Ordering::SeqCst);
     cluster.pieces_max[sender as usize - 1].store(PIECES, Ordering::SeqCst);
     cluster.start_node::<E>(away);
     tests::wait_while(|| cluster.sent(sender) <= PIECES).await;
-    if let Some(node) = cluster.nodes[away as usize - 1].take() {
-        node.shutdown().await;
-    }
+    cluster.stop(away).await;
     cluster.pieces_max[sender as usize - 1].store(usize::MAX, Ordering::SeqCst);
     cluster.network.heal();
     let before = cluster.sent(sender);

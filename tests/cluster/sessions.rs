@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quorate::{
     CompactionPolicy, Engine, Error, Index, Node, Options, Payload, SessionAnswer, SessionId, SessionOp,
 };
@@ -22,9 +22,7 @@ async fn open(node: &Node<Ledger>, idle_max_ms: u64) -> SessionId {
 }
 
 async fn ask(node: &Node<Ledger>, op: SessionOp, command: u64) -> Result<(Index, Bytes), Error> {
-    let mut bytes = BytesMut::new();
-    number(command).encode(&mut bytes).unwrap();
-    match node.propose_in_session(op, bytes.freeze()).await? {
+    match node.propose_in_session(op, number(command).into_bytes().unwrap()).await? {
         (index, SessionAnswer::Answered(answer)) => Ok((index, answer)),
         other => panic!("{other:?} instead of an answer"),
     }
@@ -49,10 +47,8 @@ pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>
         if command % 3 == 0 {
             waiting.push(tokio::spawn(node.propose(number(command))));
         } else {
-            let mut bytes = BytesMut::new();
-            number(command).encode(&mut bytes).unwrap();
             let op = SessionOp::Command { session, sequence: command, acknowledged: 1 };
-            let asked = node.propose_in_session(op, bytes.freeze());
+            let asked = node.propose_in_session(op, number(command).into_bytes().unwrap());
             waiting.push(tokio::spawn(async move { asked.await.map(|_| 0) }));
         }
     }

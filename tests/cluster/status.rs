@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, LocalNetwork, MemoryLog, Node, Options, Status, SystemClock};
+use quorate::{Engine, Options, Status, SystemClock};
+use tests::nodes::lone_node;
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number};
@@ -14,10 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Also if nothing comes after it: no heartbeat, and no other deadline that is further away.
 pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
     let clock = Fused(SystemClock::new(), Fuse::default());
-    let builder = Node::builder("ledger", 1, [1], Ledger::default()).clock(clock.clone());
-    let transport = LocalNetwork::new().transport(1);
-    let node: Node<Ledger> =
-        builder.storage(MemoryLog::new()).transport(transport).engine::<E>().start().unwrap();
+    let node = lone_node("ledger", Ledger::default()).clock(clock.clone()).engine::<E>().start().unwrap();
     node.propose(number(1)).await.unwrap();
     clock.1.light(Part::FarTimers);
     for _ in 0..50 {

@@ -8,6 +8,7 @@ use quorate::{
     ApplyContext, Batch, Engine, FileLog, Frame, LocalNetwork, Node, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::nodes::lone_node;
 use tests::watched::Watched;
 
 /// Longer than any message or batch without a command.
@@ -53,15 +54,13 @@ pub(crate) async fn entries_are_sent_before_the_thread_of_the_log_is_woken<E: En
         orders.push(std::mem::take(&mut *notes.lock().unwrap()));
     }
     assert_eq!(orders.pop().unwrap(), ["sent", "submitted"]);
-    for (node, _) in &members {
-        node.shutdown().await;
-    }
+    tests::stop(members.map(|(node, _)| node)).await;
 }
 
 pub(crate) async fn writes_of_several_turns_share_an_entry<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::builder("gathering", 1, [1], Sink).storage(FileLog::open(folder.path()).unwrap());
-    let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
+    let node = lone_node("gathering", Sink).storage(FileLog::open(folder.path()).unwrap());
+    let node = node.engine::<E>().start().unwrap();
     // A log may have synced before the node looks, and a turn may take long. Then writes do not wait.
     let mut fewest = usize::MAX;
     for _ in 0..1000 {

@@ -9,6 +9,7 @@ use quorate::{
 };
 
 use crate::ledger::{Ledger, number};
+use tests::nodes::local_node;
 use tests::stop;
 
 const OLD: &str = "ledger";
@@ -36,13 +37,8 @@ fn start<E: Engine>(
     members: &[u64],
     log: FileLog,
 ) -> Node<Ledger> {
-    let builder = Node::builder(cluster, id, members.to_vec(), Ledger::default())
-        .storage(log)
-        .transport(network.transport(id))
-        .engine::<E>()
-        .options(options());
-    let builder = if members.is_empty() { builder.join() } else { builder };
-    builder.start().unwrap()
+    let node = local_node(network, cluster, id, members, Ledger::default()).storage(log);
+    node.engine::<E>().options(options()).start().unwrap()
 }
 
 /// Three members write these numbers, and all stop. What was answered, in order.

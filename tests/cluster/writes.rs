@@ -9,6 +9,7 @@ use quorate::{
     Clock, Engine, Error, Index, LocalNetwork, MemoryLog, Node, Options, ReadLevel, SessionOp, SystemClock,
     Tcp, TcpListener, TcpOptions,
 };
+use tests::nodes::local_node;
 
 use crate::ledger::{Ledger, in_memory, leader, member, number};
 use crate::parts::{Fuse, Fused};
@@ -218,9 +219,8 @@ pub(crate) async fn a_request_that_waits_for_room_fails_when_the_runtime_stops<E
 pub(crate) async fn a_write_that_none_follows_reaches_every_node_without_a_heartbeat<E: Engine>() {
     let (network, clock) = (LocalNetwork::new(), Fused(SystemClock::new(), Fuse::default()));
     let nodes = [1, 2, 3].map(|id| {
-        let builder = Node::builder("standstill", id, [1, 2, 3], Ledger::default());
-        let builder = builder.storage(MemoryLog::new()).transport(network.transport(id)).clock(clock.clone());
-        builder.engine::<E>().start().unwrap()
+        let node = local_node(&network, "standstill", id, &[1, 2, 3], Ledger::default());
+        node.clock(clock.clone()).engine::<E>().start().unwrap()
     });
     let leader = leader(&nodes).await;
     clock.1.stopped_at.set(clock.now()).unwrap();

@@ -96,23 +96,14 @@ async fn tcp_with_a_secret() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn tcp_with_tls() {
-    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-
-    let mut params = CertificateParams::new([]).expect("no names are good names");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().expect("a key");
-    let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
+    let authority = tests::authority::Authority::default();
     let certificate = |node: NodeId| {
         let names = ["conformance", "another"].map(|cluster| {
             let cluster = quorate::ClusterName::new(cluster).expect("a short name");
             quorate::Tls::name_of(&cluster, node)
         });
-        let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new(names).expect("good names");
-        let certificate = params.signed_by(&key, &authority).expect("a certificate").pem();
-        let (key, authority) = (key.serialize_pem(), authority.pem());
-        quorate::Tls::from_pem(certificate.as_bytes(), key.as_bytes(), authority.as_bytes())
-            .expect("they fit")
+        let [certificate, key] = authority.issue(&[&names[0], &names[1]]);
+        quorate::Tls::from_pem(&certificate, &key, &authority.pem()).expect("they fit")
     };
     let certificates = [1, 2, 3].map(|node| certificate(NodeId(node)));
     let secure = |node: NodeId, tcp: Tcp| tcp.with_tls(&certificates[node.0 as usize - 1]);

@@ -161,12 +161,7 @@ async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough:
 
 /// Whether it comes true before even a busy machine has had enough time.
 async fn until(is_true: impl Fn() -> bool) -> bool {
-    let waiting = async {
-        while !is_true() {
-            sleep(Duration::from_millis(2)).await;
-        }
-    };
-    timeout(Duration::from_secs(120), waiting).await.is_ok()
+    timeout(Duration::from_secs(120), tests::wait_while(|| !is_true())).await.is_ok()
 }
 
 /// Queues and tables of the node and of the runtime keep the size that they have grown to.

@@ -4,8 +4,6 @@
 //! The bounds here take seconds. `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model --
 //! --nocapture` goes further; each test prints how far it came.
 
-#![cfg(feature = "__engine")]
-
 #[cfg(all(feature = "raft", feature = "__mutations"))]
 mod seeded;
 

@@ -1,8 +1,6 @@
 //! All values of options that pass their checks work: a cluster with them serves clients, and is quiet without
 //! requests.
 
-#![cfg(feature = "__engine")]
-
 mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod meter;

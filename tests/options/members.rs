@@ -242,7 +242,6 @@ pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
 /// Why a node does not start with these.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: Options, engine: E::Options) -> String {
-    let node = Node::builder("options", 1, [1], Sum::default()).storage(quorate::MemoryLog::new());
-    let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().engine_options(engine);
+    let node = tests::nodes::lone_node("options", Sum::default()).engine::<E>().engine_options(engine);
     node.options(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
 }

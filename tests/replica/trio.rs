@@ -146,11 +146,8 @@ impl<E: Engine> Trio<E> {
 
     /// The transport of this node reports a lost connection to a peer.
     pub(crate) fn lose(&mut self, id: u64, peer: u64) {
-        self.members.get_mut(&id).unwrap().arrival(
-            self.now,
-            LogTime::ZERO,
-            Arrival::Unreachable(NodeId(peer)),
-        );
+        let now = self.now;
+        self.replica_mut(id).arrival(now, LogTime::ZERO, Arrival::Unreachable(NodeId(peer)));
     }
 
     /// The disk of this node does nothing; those of the others do.
@@ -211,12 +208,8 @@ impl<E: Engine> Trio<E> {
 
     /// Proposes a request of a session. Its outcome is recorded under `ticket`.
     pub(crate) fn propose_in_session(&mut self, id: u64, op: SessionOp, command: u8, ticket: u8) {
-        self.members.get_mut(&id).unwrap().propose_in_session(
-            self.now,
-            op,
-            Bytes::copy_from_slice(&[command]),
-            ticket,
-        );
+        let now = self.now;
+        self.replica_mut(id).propose_in_session(now, op, Bytes::copy_from_slice(&[command]), ticket);
     }
 
     /// Proposes until it is answered, and lets time pass meanwhile.

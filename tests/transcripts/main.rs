@@ -1,8 +1,6 @@
 //! Scenarios as transcripts: a script, and what came of each line. After a change that is right,
 //! `QUORATE_BLESS=1 cargo test --all-features --test transcripts` writes them anew.
 
-#![cfg(feature = "__engine")]
-
 use std::path::Path;
 
 use quorate::Engine;

@@ -4,10 +4,10 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::{
-    ApplyContext, Engine, FileLog, Index, LocalNetwork, MemoryLog, Node, StateMachine, Timing,
-    snapshot_with_serde,
+    ApplyContext, Engine, FileLog, Index, LocalNetwork, StateMachine, Timing, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize, Serializer};
+use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::timeout;
 
@@ -50,11 +50,8 @@ pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: En
     }
     let network = LocalNetwork::new();
     let start = |id: u64, jobs: &[&str]| {
-        let builder = Node::builder("restored", id, [1, 2, 3], Slow { jobs: owned(jobs) })
-            .storage(MemoryLog::new())
-            .transport(network.transport(id))
-            .engine::<E>();
-        if id > 3 { builder.join().start() } else { builder.start() }.unwrap()
+        let slow = Slow { jobs: owned(jobs) };
+        local_node(&network, "restored", id, &[1, 2, 3], slow).engine::<E>().start().unwrap()
     };
     let initial_members = [1, 2, 3].map(|id| start(id, &["a", "b"]));
     assert_eq!(initial_members[0].propose("c".to_owned()).await, Ok(3));
@@ -66,8 +63,7 @@ pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: En
 
 /// An operator has restored a backup on one of three initial members: reads would differ for ever.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let given = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
     let one = members.start::<_, E>(1, given(&["a", "b"])).unwrap();
     let (two, three) = (members.first::<E>(2), members.first::<E>(3));
@@ -96,10 +92,8 @@ pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>(
     let network = LocalNetwork::new();
     let start = |id: u64, waiting: &[&str]| {
         let jobs = first::Jobs { waiting: owned(waiting) };
-        let builder = Node::builder("restored", id, [id], jobs)
-            .storage(FileLog::open_with(dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap())
-            .transport(network.transport(id))
-            .engine::<E>();
+        let log = FileLog::open_with(dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+        let builder = local_node(&network, "restored", id, &[id], jobs).storage(log).engine::<E>();
         if id == 1 { builder.start() } else { builder.join().start() }.unwrap()
     };
     let initial_member = start(1, &["a", "b"]);
@@ -111,14 +105,12 @@ pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>(
     for node in [&initial_member, &joined] {
         assert_eq!(node.read(|jobs| jobs.waiting.join("")).await.as_deref(), Ok("abc"));
     }
-    joined.shutdown().await;
-    initial_member.shutdown().await;
+    stop([joined, initial_member]).await;
 }
 
 /// An initial member is started with a backup once, and without one from then on, even before the first write.
 pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     // There is no leader for a while.
     let slow = Timing {
         election_timeout_min: Duration::from_secs(3),
@@ -130,7 +122,7 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
         members.start_with::<_, E>(id, jobs, slow).unwrap()
     };
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
-    let kept = dir.path().join("3/snapshots/0000000000000000.snap");
+    let kept = members.dir.path().join("3/snapshots/0000000000000000.snap");
     let founded = tests::wait_while(|| !kept.exists() && three.status().commit == Index::ZERO);
     timeout(Duration::from_secs(60), founded).await.expect("the state is written down");
     three.shutdown().await;

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use quorate::{ApplyContext, Engine, LocalNetwork, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -59,8 +59,7 @@ fn job<D>(due: D) -> (String, Option<D>) {
 
 /// Each variant counts, not only the first: the others would stop at the one that has changed.
 pub(crate) async fn an_enum_inside_a_command_may_grow_but_not_change<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let [one, two, three] = [1, 2, 3].map(|id| members.start::<_, E>(id, none::<Due>()).unwrap());
     assert_eq!(three.propose(job(Due::Now)).await, Ok(1));
     three.shutdown().await;

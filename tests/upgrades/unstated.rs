@@ -5,40 +5,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use consensus_api::Form;
-use quorate::{Engine, Error, LocalNetwork, Node, StateMachine};
+use quorate::{Engine, Error, Node, StateMachine};
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
 use crate::{Members, add, why_it_stopped};
 
-/// The same jobs with another enum of commands.
-macro_rules! jobs_with {
-    ($command:ty, $($pattern:pat => $job:expr,)+) => {
-        #[derive(Clone, Default, Serialize, Deserialize)]
-        pub(super) struct Jobs {
-            pub(super) waiting: Vec<String>,
-        }
-
-        impl StateMachine for Jobs {
-            type Command = $command;
-            type Response = u64;
-
-            fn apply(&mut self, _at: ApplyContext, command: $command) -> u64 {
-                self.waiting.push(match command { $($pattern => $job,)+ });
-                self.waiting.len() as u64
-            }
-
-            snapshot_with_serde!();
-        }
-    };
-}
-
 /// A command has got another field.
 mod longer {
-    use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
-    use serde::{Deserialize, Serialize};
-
-    #[derive(Serialize, Deserialize)]
+    #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
         Add {
             job: String,
@@ -47,22 +22,18 @@ mod longer {
         },
     }
 
-    jobs_with!(Command, Command::Add { job, urgency } => format!("{job}{urgency}"),);
+    jobs_with!(Command::Add { job, urgency } => format!("{job}{urgency}"),);
 }
 
 /// There is another command.
 mod more {
-    use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
-    use serde::{Deserialize, Serialize};
-
-    #[derive(Serialize, Deserialize)]
+    #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
         Add { name: Box<str> },
         AddUrgent { job: String, urgency: u8 },
     }
 
     jobs_with!(
-        Command,
         Command::Add { name } => name.into(),
         Command::AddUrgent { job, urgency } => format!("{job}{urgency}"),
     );
@@ -79,8 +50,7 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
 
 /// Two members would stop at the third one's command, for good.
 pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     assert_eq!(three.propose(add("a")).await, Ok(1));
     three.take_snapshot().await.unwrap();
@@ -106,8 +76,7 @@ pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>()
 
 /// New commands at the end of the enum, proposed once all members run the new program: so the first release taught it.
 pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_on<E: Engine>() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = Members { dir: dir.path(), network: LocalNetwork::new() };
+    let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     let upgraded = |id| members.start::<_, E>(id, more::Jobs::default()).unwrap();
     let as_before = || more::Command::Add { name: "a".into() };
