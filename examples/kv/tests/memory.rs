@@ -2,26 +2,16 @@
 //! snapshot of it is being written.
 
 #[allow(dead_code, unreachable_pub, reason = "the store is all of it; what serves it is not")]
-#[path = "../command.rs"]
-mod command;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../expiry.rs"]
-mod expiry;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../glob.rs"]
-mod glob;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../integer.rs"]
-mod integer;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../keyspace.rs"]
-mod keyspace;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../snapshot.rs"]
-mod snapshot;
-#[allow(dead_code, unreachable_pub, reason = "as above")]
-#[path = "../store.rs"]
-mod store;
+#[path = ".."]
+mod kv {
+    pub(crate) mod command;
+    pub(crate) mod expiry;
+    pub(crate) mod glob;
+    pub(crate) mod integer;
+    pub(crate) mod keyspace;
+    pub(crate) mod snapshot;
+    pub(crate) mod store;
+}
 
 use std::alloc::System;
 use std::io;
@@ -32,6 +22,7 @@ use quorate::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 use command::Step;
+use kv::{command, expiry, glob, integer, keyspace, snapshot, store};
 use store::Store;
 
 #[global_allocator]

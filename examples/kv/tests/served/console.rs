@@ -7,7 +7,9 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 
-use crate::processes::{Cluster, Ending, PATIENCE, kill, wait_for};
+use tests::process::Process;
+
+use crate::processes::{Cluster, PATIENCE, wait_for};
 
 #[test]
 fn a_member_whose_output_nobody_reads_serves() {
@@ -18,11 +20,10 @@ fn a_member_whose_output_nobody_reads_serves() {
     for [output, errors] in [[full(), full()], [gone(), gone()]] {
         // It has something to say on both: that it serves, and that this limit was lowered.
         let mut command = cluster.command(3);
-        command.args(["--value-bytes-max", "60MB"]).stdout(output).stderr(errors);
-        let mut process = command.spawn().expect("kv starts");
+        let mut process =
+            Process::start(command.args(["--value-bytes-max", "60MB"]).stdout(output).stderr(errors));
         wait_for("the member to serve writes", || cluster.ask::<String>(3, &["SET", "k", "v"]).ok());
-        assert!(process.try_wait().expect("it is ours").is_none(), "it runs on");
-        kill(&mut process);
+        assert!(process.0.try_wait().expect("it is ours").is_none(), "it runs on");
     }
 }
 
@@ -34,8 +35,7 @@ pub(crate) fn told(
     words: &str,
     meanwhile: impl FnOnce(),
 ) -> String {
-    let process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-    let mut process = Ending(process.expect("kv starts"));
+    let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
     let errors = BufReader::new(process.0.stderr.take().expect("its errors are piped"));
     let (tell, telling) = mpsc::channel();
     thread::spawn(move || errors.lines().map_while(Result::ok).for_each(|line| drop(tell.send(line))));

@@ -8,12 +8,12 @@ use crate::processes::{Cluster, answer_of, last_output_of, run_to_end};
 
 /// Starts another process as member 3, which the others must refuse, and returns its output about that.
 pub(crate) fn is_kept_out(cluster: &Cluster, command: &mut Command) -> String {
-    let mut process = cluster.start_piped(3, command);
+    let process = cluster.start_piped(3, command);
     let answered: Result<String, _> = cluster.ask(3, &["SET", "k", "v"]);
     let refusal = answered.expect_err("nobody lets it in");
     assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
     cluster.set(1, "k", "v");
-    last_output_of(&mut process)
+    last_output_of(process)
 }
 
 /// The command of a member without the options that were given to all.

@@ -10,12 +10,13 @@ use redis_protocol::resp2::decode::decode;
 use tempfile::TempDir;
 use testkit::Random;
 
-use crate::processes::{Cluster, Ending, MEMBERS, PATIENCE, wait_for};
+use crate::processes::{Cluster, MEMBERS, PATIENCE, wait_for};
 use tests::ports::free_ports;
+use tests::process::Process;
 
 /// A server of the original, if it is installed. Ends with the test.
 pub(crate) struct Original {
-    _process: Ending,
+    _process: Process,
     pub(crate) port: u16,
     _folder: TempDir,
 }
@@ -39,7 +40,7 @@ impl Original {
             println!("skipped: no redis-server is installed to compare with");
             return None;
         };
-        let original = Self { _process: Ending(process), port, _folder: folder };
+        let original = Self { _process: Process(process), port, _folder: folder };
         wait_for("redis-server", || TcpStream::connect(("127.0.0.1", port)).ok());
         Some(original)
     }

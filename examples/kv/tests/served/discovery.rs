@@ -1,16 +1,15 @@
 //! Machines that are started with the same options find each other.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 use std::process::Stdio;
 use std::time::Instant;
 
 use quorate::{DefaultEngine, Engine};
 use tempfile::TempDir;
 
-use crate::processes::{Ending, command, connect, kv, wait_for};
+use crate::processes::{command, connect, kv, wait_for};
 use crate::status_page::get_at;
 use tests::ports::free_ports;
+use tests::process::Process;
 
 struct Machines {
     folder: TempDir,
@@ -30,7 +29,7 @@ impl Machines {
     }
 
     /// Starts a machine, whose node listens at one of the ports.
-    fn start(&self, at: usize, peer: usize) -> Ending {
+    fn start(&self, at: usize, peer: usize) -> Process {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let seeds = self.peers[..3].iter().map(|port| address(*port)).collect::<Vec<_>>().join(",");
         let mut command = kv();
@@ -38,7 +37,7 @@ impl Machines {
         command.args(["--replace-after", "10", "--listen", &address(self.clients[at])]);
         command.args(["--peer-listen", &address(self.peers[peer]), "--http", &address(self.pages[at])]);
         command.arg("--data").arg(self.folder.path().join(at.to_string()));
-        Ending(command.stdout(Stdio::null()).spawn().unwrap())
+        Process::start(command.stdout(Stdio::null()))
     }
 
     fn ask<A: redis::FromRedisValue>(&self, at: usize, words: &[&str]) -> Option<A> {

@@ -26,27 +26,16 @@ impl Files {
     /// as expired.
     #[cfg(feature = "tls")]
     pub(crate) fn with_new_certificates(self) -> Self {
-        use rcgen::{
-            BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
-        };
-
-        let mut params = CertificateParams::new([]).expect("no names are good names");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        // OpenSSL takes a certificate whose authority has the same name for its own authority.
-        params.distinguished_name.push(DnType::CommonName, "the authority of a test");
-        let key = KeyPair::generate().expect("a key");
-        let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
+        let authority = tests::authority::Authority::default();
         self.write("ca.pem", authority.pem());
         let members = (1..=3).map(|id| (format!("node-{id}"), format!("node-{id}.kv.quorate")));
         for (file, name) in members.chain([("host".to_owned(), "127.0.0.1".to_owned())]) {
-            let key = KeyPair::generate().expect("a key");
-            let signed =
-                |params: &CertificateParams| params.signed_by(&key, &authority).expect("a certificate");
-            let mut params = CertificateParams::new([name]).expect("a good name");
-            self.write(&format!("{file}.pem"), signed(&params).pem());
-            self.write(&format!("{file}-key.pem"), key.serialize_pem());
-            params.not_after = date_time_ymd(2020, 1, 1);
-            self.write(&format!("{file}-of-2019.pem"), signed(&params).pem());
+            let expired =
+                authority.issue_with(&[&name], |it| it.not_after = rcgen::date_time_ymd(2020, 1, 1));
+            for (age, [certificate, key]) in [("", authority.issue(&[&name])), ("-of-2019", expired)] {
+                self.write(&format!("{file}{age}.pem"), certificate);
+                self.write(&format!("{file}{age}-key.pem"), key);
+            }
         }
         self
     }

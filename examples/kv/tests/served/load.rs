@@ -1,7 +1,5 @@
 //! Clients that write and read a few keys that all of them share, and whether one order explains what they saw.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

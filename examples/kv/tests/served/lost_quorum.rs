@@ -1,7 +1,5 @@
 //! Two of three disks are lost for good, and a cluster is bootstrapped from the third, with the commands of docs/recovery.md.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 use std::fs;
 use std::path::Path;
 
@@ -65,10 +63,7 @@ fn what_is_left_of_two_lost_disks_serves_on_and_grows_back_to_three() {
         assert_eq!(cluster.contents(1), contents);
         for id in [2, 3] {
             cluster.start_joining(id, &[1, id]);
-            let address = format!("127.0.0.1:{}", cluster.peer_port(id));
-            for words in [&["add", &id.to_string(), &address][..], &["promote", &id.to_string()]] {
-                cluster.admin(1, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
-            }
+            cluster.add_voter(1, id);
         }
     } else {
         for id in MEMBERS {

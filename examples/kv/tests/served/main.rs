@@ -1,5 +1,7 @@
 //! kv as its users meet it: real processes, real sockets, the Redis protocol.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
+
 mod backups;
 mod clients;
 mod console;

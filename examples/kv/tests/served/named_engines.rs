@@ -1,13 +1,11 @@
 //! `--engine`: what is named is what runs, whatever the default of the features is; and an option that an engine cannot have.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quorate::Engine;
 use tempfile::TempDir;
 
-use crate::processes::kill;
-use crate::processes::kv;
+use crate::processes::{first_line_of, kv};
 use tests::ports::free_ports;
 
 /// What starts a member of a cluster of one, on this engine.
@@ -21,11 +19,7 @@ fn alone(engine: &str, folder: &TempDir) -> Command {
 
 fn it_runs<E: Engine>() {
     let folder = TempDir::new().expect("a folder for the test");
-    let mut process = alone(E::NAME.0, &folder).stdout(Stdio::piped()).spawn().expect("kv starts");
-    let mut said = String::new();
-    let output = process.stdout.take().expect("its output is piped");
-    BufReader::new(output).read_line(&mut said).expect("its output can be read");
-    kill(&mut process);
+    let (_process, said) = first_line_of(&mut alone(E::NAME.0, &folder));
     assert!(said.contains(&format!("(engine {}, ", E::NAME)), "{said}");
 }
 

@@ -8,8 +8,9 @@ use redis::{Connection, RedisResult};
 use tempfile::TempDir;
 
 use crate::processes::kv;
-use crate::processes::{Ending, MEMBERS, command, connect, wait_for};
+use crate::processes::{MEMBERS, command, connect, wait_for};
 use tests::engines::{Needs, can_take};
+use tests::process::Process;
 
 /// Namespaces, cables and a bridge between them. All of it goes away in the end.
 struct Network {
@@ -61,7 +62,7 @@ impl Network {
         assert!(ip(&format!("link set q{}e{id} down", self.number)));
     }
 
-    fn start(&self, id: u64, folder: &TempDir) -> Ending {
+    fn start(&self, id: u64, folder: &TempDir) -> Process {
         let (program, at) = (kv(), self.subnet());
         let mut member = Command::new("ip");
         member.args(["netns", "exec", &format!("q{}n{id}", self.number)]).arg(program.get_program());
@@ -71,7 +72,7 @@ impl Network {
         for peer in MEMBERS {
             member.args(["--peer", &format!("{peer}={at}.{peer}:7000")]);
         }
-        Ending(member.stdout(Stdio::null()).spawn().expect("ip runs kv"))
+        Process::start(member.stdout(Stdio::null()))
     }
 
     fn connect(&self, id: u64) -> RedisResult<Connection> {

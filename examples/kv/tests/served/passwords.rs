@@ -10,8 +10,9 @@ use redis::RedisResult;
 use crate::console::told;
 use crate::differential::encode;
 use crate::files::Files;
-use crate::processes::{Cluster, answer_of, command, connect, kv, last_output_of, wait_for};
+use crate::processes::{Cluster, answer_of, command, connect, last_output_of, wait_for};
 use tests::ports::free_ports;
+use tests::process::Process;
 
 #[test]
 fn each_password_and_each_secret_permits_what_it_is_for() {
@@ -41,13 +42,7 @@ fn each_password_and_each_secret_permits_what_it_is_for() {
     assert!(members("admin:open%20sesame@").is_ok_and(|members| members.contains("node 3: voter")));
 
     let admin = |variable: &str, file: &[&str]| {
-        let endpoint = format!("127.0.0.1:{}", cluster.client_port(2));
-        answer_of(
-            kv().args(["admin", "--endpoint", &endpoint])
-                .args(file)
-                .arg("members")
-                .env("REDISCLI_AUTH", variable),
-        )
+        answer_of(cluster.admin_client(2).args(file).arg("members").env("REDISCLI_AUTH", variable))
     };
     for wrong in ["", "sesame"] {
         let said = admin(wrong, &[]).expect_err("it must not");
@@ -84,9 +79,9 @@ fn a_member_says_at_its_start_which_ports_are_open() {
         let address = format!("0.0.0.0:{}", cluster.client_port(1));
         let mut member = cluster.command(1);
         member.args(["--listen", &address]).args(options).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut member = member.spawn().expect("kv starts");
+        let member = Process::start(&mut member);
         wait_for("the member to serve", || TcpStream::connect(("127.0.0.1", cluster.client_port(1))).ok());
-        last_output_of(&mut member)
+        last_output_of(member)
     };
     let open = said(&[]);
     assert_eq!(open.matches("can change all data: set --requirepass-file, or").count(), 1, "{open}");

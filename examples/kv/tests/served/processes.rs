@@ -1,9 +1,9 @@
 //! A cluster of three `kv node` processes on this machine, and what can be done to it.
 
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::wires::Wires;
 use tests::ports::free_ports;
+use tests::process::Process;
 
 /// The program under test.
 pub(crate) fn kv() -> Command {
@@ -28,13 +29,14 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Three members, each a process with a folder of its own.
 pub(crate) struct Cluster {
+    /// First, so that they end before their folders go.
+    members: HashMap<u64, Process>,
     folder: TempDir,
     /// Also of members that may yet be added.
     client_ports: [u16; 6],
     peer_ports: [u16; 6],
     session_ports: [u16; 6],
     limits: Vec<String>,
-    members: HashMap<u64, Child>,
     /// What goes between members goes through these, if any of them is to be cut off.
     wires: Option<Wires>,
 }
@@ -97,17 +99,14 @@ impl Cluster {
     }
 
     fn start_as(&mut self, id: u64, mut command: Command) {
-        let mut process = command.stdout(Stdio::piped()).spawn().expect("kv starts");
-        let mut said = BufReader::new(process.stdout.take().expect("its output is piped"));
-        let mut line = String::new();
-        said.read_line(&mut line).expect("its output can be read");
+        let (process, line) = first_line_of(&mut command);
         assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} said {line:?}");
         self.members.insert(id, process);
     }
 
     /// Starts a process in the place of a member, with its errors piped, and waits until it serves.
-    pub(crate) fn start_piped(&self, id: u64, command: &mut Command) -> Child {
-        let process = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv starts");
+    pub(crate) fn start_piped(&self, id: u64, command: &mut Command) -> Process {
+        let process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
         wait_for("the member to serve", || self.connect(id).ok());
         process
     }
@@ -149,12 +148,12 @@ impl Cluster {
 
     /// Sends a signal to a member, by the name that `kill` has for it.
     pub(crate) fn signal(&self, id: u64, signal: &str) {
-        send_signal(self.process(id), signal);
+        self.members[&id].signal(signal);
     }
 
     /// The process of a running member.
     pub(crate) fn process(&self, id: u64) -> u32 {
-        self.members[&id].id()
+        self.members[&id].0.id()
     }
 
     /// The folder of a member.
@@ -168,8 +167,22 @@ impl Cluster {
 
     /// What `kv admin` says to a member, and what that answers.
     pub(crate) fn admin(&self, asked: u64, words: &[&str]) -> Result<String, String> {
-        let client = format!("127.0.0.1:{}", self.client_port(asked));
-        answer_of(kv().args(["admin", "--endpoint", &client]).args(words))
+        answer_of(self.admin_client(asked).args(words))
+    }
+
+    /// `kv admin` for a member.
+    pub(crate) fn admin_client(&self, asked: u64) -> Command {
+        let mut command = kv();
+        command.args(["admin", "--endpoint", &format!("127.0.0.1:{}", self.client_port(asked))]);
+        command
+    }
+
+    /// Adds a node that waits for it, through a member, and gives it a vote.
+    pub(crate) fn add_voter(&self, asked: u64, id: u64) {
+        let address = format!("127.0.0.1:{}", self.peer_port(id));
+        for words in [&["add", &id.to_string(), &address][..], &["promote", &id.to_string()]] {
+            self.admin(asked, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        }
     }
 
     /// `kv client` for the initial members, if they take sessions.
@@ -191,17 +204,15 @@ impl Cluster {
 
     /// Kills a member at once: nothing is tidied up.
     pub(crate) fn kill(&mut self, id: u64) {
-        kill(&mut self.members.remove(&id).expect("the member runs"));
+        self.members.remove(&id).expect("the member runs");
     }
 
     /// Kills all members, as close together as it can be done.
     pub(crate) fn kill_all(&mut self) {
         for process in self.members.values_mut() {
-            process.kill().expect("a process of ours can be killed");
+            process.0.kill().expect("a process of ours can be killed");
         }
-        for (_, mut process) in self.members.drain() {
-            process.wait().expect("and then it ends");
-        }
+        self.members.clear();
     }
 
     /// From now on members are started with these options, too.
@@ -209,11 +220,9 @@ impl Cluster {
         self.limits.extend(options.iter().map(|&option| option.to_owned()));
     }
 
-    /// Asks a member to stop, and returns how it ended.
-    pub(crate) fn terminate(&mut self, id: u64) -> std::process::ExitStatus {
-        self.signal(id, "-TERM");
-        let mut process = self.members.remove(&id).expect("the member runs");
-        process.wait().expect("it ends")
+    /// Asks a member to stop, and asserts that it ends well.
+    pub(crate) fn terminate(&mut self, id: u64) {
+        assert!(self.members.remove(&id).expect("the member runs").end_by("-TERM"));
     }
 
     /// A connection to a member, with the password if it asks for one.
@@ -284,12 +293,6 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.kill_all();
-    }
-}
-
 /// A connection to what serves at this address.
 pub(crate) fn connect(address: &str) -> RedisResult<Connection> {
     let connection = Client::open(format!("redis://{address}/"))?.get_connection_with_timeout(PATIENCE)?;
@@ -327,25 +330,13 @@ pub(crate) fn answer_of(command: &mut Command) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// Sends a signal to a process, by the name that `kill` has for it.
-pub(crate) fn send_signal(process: u32, signal: &str) {
-    let sent = Command::new("kill").args([signal, &process.to_string()]).status();
-    assert!(sent.expect("kill runs").success());
-}
-
-/// A process that ends with the test.
-pub(crate) struct Ending(pub(crate) Child);
-
-impl Drop for Ending {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
-/// Kills a process at once.
-pub(crate) fn kill(process: &mut Child) {
-    process.kill().expect("a process of ours can be killed");
-    process.wait().expect("and then it ends");
+/// Starts a program, and waits for the first line of its output.
+pub(crate) fn first_line_of(command: &mut Command) -> (Process, String) {
+    let mut process = Process::start(command.stdout(Stdio::piped()));
+    let mut said = BufReader::new(process.0.stdout.take().expect("its output is piped"));
+    let mut line = String::new();
+    said.read_line(&mut line).expect("its output can be read");
+    (process, line)
 }
 
 /// Tries again until there is something, and returns it.
@@ -361,10 +352,8 @@ pub(crate) fn wait_for<A>(what: &str, mut attempt: impl FnMut() -> Option<A>) ->
 }
 
 /// Kills a process, and returns what it has said on its standard error.
-pub(crate) fn last_output_of(process: &mut Child) -> String {
-    kill(process);
-    let mut said = String::new();
-    let errors = process.stderr.as_mut().expect("its errors are piped");
-    errors.read_to_string(&mut said).expect("its errors can be read");
-    said
+pub(crate) fn last_output_of(mut process: Process) -> String {
+    let errors = process.0.stderr.take().expect("its errors are piped");
+    drop(process);
+    io::read_to_string(errors).expect("its errors can be read")
 }

@@ -87,9 +87,9 @@ fn a_list_of_peers_that_contradicts_the_log_is_reported_and_the_log_counts() {
     let [nobody] = free_ports();
     let mut command = cluster.command(3);
     command.args(["--peer", &format!("4=127.0.0.1:{nobody}")]);
-    let mut process = cluster.start_piped(3, &mut command);
+    let process = cluster.start_piped(3, &mut command);
     assert_eq!(cluster.ask(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
-    let said = last_output_of(&mut process);
+    let said = last_output_of(process);
     assert!(
         said.contains("--peer names the members {1, 2, 3, 4}, but the log says {1, 2, 3}; the log counts"),
         "{said:?}"

@@ -1,7 +1,5 @@
 //! Members come and go by the commands of docs/membership.md, while clients write and read.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
-
 use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -55,15 +53,12 @@ fn replace(cluster: &mut Cluster, load: &Load, old: u64, new: u64) {
     let stays = new - 1;
     let begun = Instant::now();
     cluster.start_joining(new, &(old..new).collect::<Vec<_>>());
-    let address = format!("127.0.0.1:{}", cluster.peer_port(new));
-    for words in [&["add", &new.to_string(), &address][..], &["promote", &new.to_string()]] {
-        cluster.admin(stays, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
-    }
+    cluster.add_voter(stays, new);
     load.ask_also(cluster.client_port(new));
     load.goes_on();
     load.ask_no_longer(cluster.client_port(old));
     cluster.admin(new, &["remove", &old.to_string()]).unwrap();
-    assert!(cluster.terminate(old).success());
+    cluster.terminate(old);
     load.goes_on();
     println!("node {new} took the place of node {old} within {} ms", begun.elapsed().as_millis());
 }
@@ -86,10 +81,8 @@ fn a_wiped_member_reports_it_and_returns_once_it_is_added_again() {
         assert!(refused.contains("does not support a change of membership"), "{refused}");
         return;
     }
-    let (id, address) = (wiped.to_string(), format!("127.0.0.1:{}", cluster.peer_port(wiped)));
-    for words in [&["remove", &id][..], &["add", &id, &address], &["promote", &id]] {
-        cluster.admin(stays, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
-    }
+    cluster.admin(stays, &["remove", &wiped.to_string()]).unwrap();
+    cluster.add_voter(stays, wiped);
     let status = wait_for("the member to be one again", || {
         cluster.admin(wiped, &["status"]).ok().filter(|status| !status.contains("refused:"))
     });
@@ -116,7 +109,7 @@ fn a_member_whose_log_is_damaged_comes_back_by_itself() {
         line.split_once("disk ").filter(|_| !change).map(|(_, disk)| disk.to_owned())
     };
     let before = wait_for("the disks to be known", || disk(&cluster));
-    assert!(cluster.terminate(damaged).success());
+    cluster.terminate(damaged);
     flip_a_bit_of(value, &cluster.data(damaged));
     cluster.start_member(damaged);
     wait_for("it to vote, from another disk", || disk(&cluster).filter(|disk| *disk != before));
@@ -150,7 +143,7 @@ fn a_member_that_moves_is_found_where_the_operator_says() {
     let mut cluster = Cluster::start();
     let stays = cluster.leader();
     let moves = stays % 3 + 1;
-    assert!(cluster.terminate(moves).success());
+    cluster.terminate(moves);
     cluster.ask::<String>(stays, &["SET", "k", "v"]).unwrap();
     cluster.relocate(moves);
     cluster.start_member(moves);
@@ -182,10 +175,7 @@ fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
     );
     let listed = cluster.admin(leader, &["members"]).unwrap();
     assert!(listed.contains(&format!("node {id}: voter")), "{listed}");
-    let client = format!("127.0.0.1:{}", cluster.client_port(leader));
-    let mut forced = crate::processes::kv();
-    forced.args(["admin", "--endpoint", &client, "remove", &id, "--force"]);
-    let mut forced = forced.spawn().unwrap();
+    let mut forced = cluster.admin_client(leader).args(["remove", &id, "--force"]).spawn().unwrap();
     // Nothing is decided until the other is back.
     cluster.start_member(silent);
     forced.wait().unwrap();

@@ -8,13 +8,13 @@ use quorate::{DefaultEngine, Engine};
 use redis::Connection;
 use tempfile::TempDir;
 
-use crate::processes::kv;
-use crate::processes::{Ending, command, connect, send_signal};
+use crate::processes::{command, connect, kv};
 use tests::ports::free_ports;
+use tests::process::Process;
 
 /// Three nodes, for clients at `first_port` and the two ports after it.
 struct Trio {
-    process: Ending,
+    process: Process,
     said: Lines<BufReader<ChildStdout>>,
     first_port: u16,
 }
@@ -24,9 +24,9 @@ impl Trio {
     fn start(data: &Path, first_port: u16) -> Self {
         let mut starting = kv();
         starting.arg("--data").arg(data).args(["--port", &first_port.to_string()]);
-        let mut process = starting.stdout(Stdio::piped()).spawn().expect("kv starts");
-        let said = BufReader::new(process.stdout.take().expect("its output is piped")).lines();
-        Self { process: Ending(process), said, first_port }
+        let mut process = Process::start(starting.stdout(Stdio::piped()));
+        let said = BufReader::new(process.0.stdout.take().expect("its output is piped")).lines();
+        Self { process, said, first_port }
     }
 
     fn next_line(&mut self) -> String {
@@ -55,9 +55,8 @@ impl Trio {
     }
 
     /// Stops them as Ctrl-C does.
-    fn interrupt(mut self) {
-        send_signal(self.process.0.id(), "-INT");
-        assert!(self.process.0.wait().expect("it ends").success(), "it does not stop cleanly");
+    fn interrupt(self) {
+        assert!(self.process.end_by("-INT"), "it does not stop cleanly");
     }
 }
 

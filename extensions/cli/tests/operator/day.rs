@@ -5,13 +5,14 @@ use std::fs::{remove_file, write};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio, id};
+use std::process::{Command, Stdio, id};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use quorate::{Client, ClientConfig, Remote, Secret};
 use tempfile::TempDir;
+use tests::process::Process;
 use tests::sum::Sum;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -24,18 +25,9 @@ const PASSWORD: &str = "what-readers-of-the-page-know";
 
 /// The nodes that run, and their folder.
 struct Day {
+    nodes: BTreeMap<u64, Process>,
     folder: TempDir,
     first_port: u16,
-    nodes: BTreeMap<u64, Child>,
-}
-
-impl Drop for Day {
-    fn drop(&mut self) {
-        for node in self.nodes.values_mut() {
-            let _ = node.kill();
-            let _ = node.wait();
-        }
-    }
 }
 
 impl Day {
@@ -66,14 +58,11 @@ impl Day {
     }
 
     fn start(&mut self, cluster: &str, id: u64, how: &[&str]) {
-        self.nodes.insert(id, self.service(cluster, id).args(how).spawn().unwrap());
+        self.nodes.insert(id, Process::start(self.service(cluster, id).args(how)));
     }
 
     fn kill(&mut self, id: u64, signal: &str) {
-        let mut node = self.nodes.remove(&id).unwrap();
-        let killed = Command::new("kill").args([signal, &node.id().to_string()]).status().unwrap();
-        assert!(killed.success());
-        node.wait().unwrap();
+        self.nodes.remove(&id).unwrap().end_by(signal);
     }
 
     /// Runs `quorate` until it succeeds and prints this.

@@ -29,7 +29,7 @@ fn certificates_keep_out_peers_with_a_wrong_one_or_none() {
     assert!(said.contains("is not accepted by node 3"), "{said}");
     assert!(said.contains("does not accept the certificate of node 3"), "{said}");
     assert!(said.contains("that the authority of node 3 has signed"), "{said}");
-    let of_2019 = options_of(&good, ["node-3-of-2019.pem", "node-3-key.pem", "ca.pem"]);
+    let of_2019 = options_of(&good, ["node-3-of-2019.pem", "node-3-of-2019-key.pem", "ca.pem"]);
     let said = is_kept_out(&cluster, &mut bare(&cluster, 3, &as_strs(&of_2019)));
     assert!(said.contains("the certificate of node 3 is not accepted by node"), "{said}");
     assert!(said.contains("CertificateExpired") && said.contains("valid now"), "{said}");
@@ -56,7 +56,7 @@ fn certificates_that_are_of_no_use_keep_it_from_starting() {
     folder.write("hollow", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
     let mut cluster = Cluster::start();
     // After a kill, the next start may say something of the log, too.
-    assert!(cluster.terminate(3).success());
+    cluster.terminate(3);
     let refused = |files: [&str; 3], words: &[&str]| {
         let options = options_of(&folder, files);
         refuses_to_start(&mut bare(&cluster, 3, &as_strs(&options)), words);
@@ -130,8 +130,8 @@ fn at_sighup_certificates_of_no_use_are_refused_and_the_old_ones_stay() {
     command.arg(format!("127.0.0.1:{}", cluster.session_port(3)));
     let mut process = cluster.start_piped(3, &mut command);
     folder.write("node-3.pem", "no certificate");
-    crate::processes::send_signal(process.id(), "-HUP");
-    let errors = BufReader::new(process.stderr.take().expect("its errors are piped"));
+    process.signal("-HUP");
+    let errors = BufReader::new(process.0.stderr.take().expect("its errors are piped"));
     let mut lines = errors.lines().map_while(Result::ok);
     for whom in ["members", "clients"] {
         let begins = format!("kv: node 3: for {whom}: the node's certificate cannot be read as PEM");
@@ -139,5 +139,4 @@ fn at_sighup_certificates_of_no_use_are_refused_and_the_old_ones_stay() {
         assert!(said.ends_with("; it keeps the previous credentials"), "{said}");
     }
     cluster.set(3, "k", "v");
-    crate::processes::kill(&mut process);
 }
