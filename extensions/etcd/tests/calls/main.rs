@@ -3,8 +3,8 @@
 //! The answers were recorded from etcd itself, whose address the variable `ETCD` gives. It has to be new, and the test then compares that one:
 //!
 //! ```text
-//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test calls             does the table tell the truth?
-//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test calls    write down what it answers
+//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test calls every_call             does the table tell the truth?
+//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test calls every_call    write down what it answers
 //! ```
 //!
 //! A page of the table has a request on each line, and below it, indented, the answer. Messages are in protobuf's text form.
@@ -14,14 +14,17 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod interface;
+mod ports;
+mod requests;
 
 use std::collections::HashMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{LocalNetwork, MemoryLog, Node, Raft};
-use quorate_etcd::{Server, ServerConfig, State};
+use quorate::{LocalNetwork, MemoryLog, Node, NodeConfig, Raft};
+use quorate_etcd::{Offer, Server, ServerConfig, State, Tls};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -38,20 +41,32 @@ const PAGES: [&str; 7] = [
     "accounts.txt",
 ];
 
-/// A server of ours with a single member, in this process.
-async fn ours() -> String {
+/// A server of ours in this process, which accepts clients there: the first member of a cluster with so many. The others don't run.
+async fn first_member(
+    members: u64,
+    node: NodeConfig,
+    server: &ServerConfig,
+    (offer, tls): (Offer, Option<Tls>),
+) -> (Node<State>, SocketAddr) {
     let state = State::default();
     let watches = state.watches();
-    let node = Node::builder("calls", 1, [1], state).engine::<Raft>();
-    let node: Node<State> =
-        node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
-    node.wait_for_leader().await.unwrap();
+    let node = Node::builder("calls", 1, 1..=members, state).engine::<Raft>().config(node);
+    let node = node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
+    if members == 1 {
+        node.wait_for_leader().await.unwrap();
+    }
+    let server = Server::with_config(node.clone(), watches, server).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let config = ServerConfig::default().bcrypt_cost(4);
-    let server = Server::with_config(node, watches, &config).unwrap();
-    tokio::spawn(async move { server.accept(listener).await });
-    format!("http://{address}")
+    tokio::spawn(async move { server.accept_for(listener, offer, tls).await });
+    (node, address)
+}
+
+/// The same with a plain port for everything, and passwords that are quick to check. Returns its URL.
+async fn ours(members: u64, node: NodeConfig) -> (Node<State>, String) {
+    let server = ServerConfig::default().bcrypt_cost(4);
+    let (node, address) = first_member(members, node, &server, (Offer::Everything, None)).await;
+    (node, format!("http://{address}"))
 }
 
 fn page(name: &str) -> PathBuf {
@@ -93,7 +108,7 @@ async fn every_call_is_answered_as_etcd_answers_it() {
     let foreign = std::env::var("ETCD").ok();
     let server = match &foreign {
         Some(url) => url.clone(),
-        None => ours().await,
+        None => ours(1, NodeConfig::default()).await.1,
     };
     let interface = Interface::connect(server).await;
     let mut wrong = Vec::new();

@@ -7,15 +7,13 @@ mod snapshots;
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{
-    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
-    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, MemberAddRequest,
-    MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse, WatchCreateRequest,
-    WatchRequest,
+    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse,
+    WatchCreateRequest, WatchRequest,
 };
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tonic::Code;
 
 use processes::Cluster;
+use tests::authority::Authority;
 
 /// A watch from the next revision on, of everything.
 fn everything() -> WatchRequest {
@@ -81,17 +79,10 @@ async fn assert_the_third_is_kept_out(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn members_encrypt_with_certificates_of_their_hosts_and_admit_no_others() {
-    let authority = |name: &str| {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.distinguished_name.push(DnType::CommonName, name);
-        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
-    };
-    let (ours, foreign) = (authority("ours"), authority("foreign"));
-    let issued = |authority: &CertifiedIssuer<'_, KeyPair>, host: &str| {
-        let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, authority);
-        Some([ours.pem(), certificate.unwrap().pem(), key.serialize_pem()])
+    let (ours, foreign) = (Authority::named("ours"), Authority::named("foreign"));
+    let issued = |authority: &Authority, host: &str| {
+        let [certificate, key] = authority.issue(&[host]);
+        Some([ours.pem(), certificate, key])
     };
     let mut cluster = Cluster::before_its_start("raft");
     cluster.certificates = issued(&ours, "127.0.0.1");
@@ -144,21 +135,14 @@ async fn a_fourth_member_is_added_as_in_etcd() {
 #[tokio::test]
 async fn a_token_is_valid_at_every_member_also_after_restarts() {
     let mut cluster = Cluster::start("raft").await;
-    let root = || "root".to_owned();
-    let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
-    cluster.call::<_, AuthUserAddResponse>(1, "Auth/UserAdd", add).await.unwrap();
-    let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
-    cluster.call::<_, AuthUserGrantRoleResponse>(2, "Auth/UserGrantRole", grant).await.unwrap();
-    cluster.call::<_, AuthEnableResponse>(3, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+    cluster.require_accounts([1, 2, 3]).await;
     for id in 1..=3 {
         let put = PutRequest { key: "key".into(), ..PutRequest::default() };
         let refused = cluster.call::<_, PutResponse>(id, "KV/Put", put).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty", "{id}");
     }
 
-    let log_in = AuthenticateRequest { name: root(), password: "secret".to_owned() };
-    let token: AuthenticateResponse = cluster.call(1, "Auth/Authenticate", log_in).await.unwrap();
-    cluster.token = Some(token.token);
+    cluster.log_in().await;
     for id in [2, 3, 1] {
         cluster.put(id, "key".to_owned()).await;
     }

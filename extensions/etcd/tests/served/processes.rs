@@ -2,16 +2,18 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use prost::Message;
 use quorate_etcd::wire::{
-    KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse,
-    WatchRequest, WatchResponse,
+    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
+    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, KeyValue, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
 };
 use tempfile::TempDir;
 use tests::ports::free_ports;
+use tests::process::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,18 +28,19 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-etcd");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Cluster {
+    /// First, so that they end before their folders go.
+    members: HashMap<usize, Process>,
     folder: TempDir,
     engine: String,
     client_ports: [u16; 4],
     peer_ports: [u16; 4],
     metrics_ports: [u16; 4],
-    members: HashMap<usize, Child>,
     /// What it shows with each call.
-    pub(crate) token: Option<String>,
+    token: Option<String>,
     /// What the members that are started next share.
     pub(crate) secret: &'static str,
     /// If they encrypt: the authority that they trust, their certificate and its key.
-    pub(crate) certificates: Option<[String; 3]>,
+    pub(crate) certificates: Option<[Vec<u8>; 3]>,
     /// Their `--initial-cluster-token`.
     pub(crate) name: &'static str,
 }
@@ -78,8 +81,7 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, id: usize, state: &str) {
-        let child = self.add_flags(&mut Command::new(PROGRAM), id, state).spawn().unwrap();
-        self.members.insert(id, child);
+        self.members.insert(id, Process::start(self.add_flags(&mut Command::new(PROGRAM), id, state)));
     }
 
     /// Fills the folder of a member with a snapshot. The error is what the program says.
@@ -119,15 +121,12 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, id: usize) {
-        let mut child = self.members.remove(&id).unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.members.remove(&id).unwrap();
     }
 
     /// Asks a member to stop.
     pub(crate) fn terminate(&self, id: usize) {
-        let id = self.members[&id].id().to_string();
-        assert!(Command::new("kill").arg(id).status().unwrap().success());
+        self.members[&id].signal("-TERM");
     }
 
     /// What its port for metrics shows, once it is open.
@@ -198,6 +197,23 @@ impl Cluster {
         }
     }
 
+    /// Adds the user root and gives it its role. Then every client needs an account. Each step goes to one of these members.
+    pub(crate) async fn require_accounts(&self, [adds, grants, enables]: [usize; 3]) {
+        let root = || "root".to_owned();
+        let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
+        self.call::<_, AuthUserAddResponse>(adds, "Auth/UserAdd", add).await.unwrap();
+        let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
+        self.call::<_, AuthUserGrantRoleResponse>(grants, "Auth/UserGrantRole", grant).await.unwrap();
+        self.call::<_, AuthEnableResponse>(enables, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+    }
+
+    /// Further calls are those of root, with a token of the first member.
+    pub(crate) async fn log_in(&mut self) {
+        let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
+        let answer: AuthenticateResponse = self.call(1, "Auth/Authenticate", log_in).await.unwrap();
+        self.token = Some(answer.token);
+    }
+
     /// Returns the revision of the put.
     pub(crate) async fn put(&self, id: usize, key: String) -> i64 {
         let put = PutRequest { key: key.into(), ..PutRequest::default() };
@@ -216,14 +232,5 @@ impl Cluster {
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         let answers = self.client(id).await.unwrap().streaming(requests, path, ProstCodec::default()).await;
         answers.unwrap().into_inner()
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in self.members.values_mut() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

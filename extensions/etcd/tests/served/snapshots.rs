@@ -3,10 +3,8 @@
 use std::fs;
 
 use quorate_etcd::wire::{
-    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
-    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, CompactionRequest,
-    CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse,
+    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use tempfile::TempDir;
 use tonic::Code;
@@ -15,14 +13,8 @@ use crate::processes::Cluster;
 
 const LEASE: i64 = 7;
 
-async fn log_in(cluster: &mut Cluster) {
-    let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
-    let answer: AuthenticateResponse = cluster.call(1, "Auth/Authenticate", log_in).await.unwrap();
-    cluster.token = Some(answer.token);
-}
-
 /// Gives a cluster history since a compaction, a long value with a lease, and a user. Returns the oldest and the newest revision.
-async fn fill(cluster: &mut Cluster) -> (i64, i64) {
+async fn fill(cluster: &Cluster) -> (i64, i64) {
     let mut compacted = 0;
     for key in ["a", "b", "a"] {
         compacted = cluster.put(1, key.to_owned()).await;
@@ -35,12 +27,7 @@ async fn fill(cluster: &mut Cluster) -> (i64, i64) {
     let put = PutRequest { key: "leased".into(), value, lease: LEASE, ..PutRequest::default() };
     cluster.call::<_, PutResponse>(1, "KV/Put", put).await.unwrap();
     let newest = cluster.put(1, "b".to_owned()).await;
-    let root = || "root".to_owned();
-    let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
-    cluster.call::<_, AuthUserAddResponse>(1, "Auth/UserAdd", add).await.unwrap();
-    let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
-    cluster.call::<_, AuthUserGrantRoleResponse>(1, "Auth/UserGrantRole", grant).await.unwrap();
-    cluster.call::<_, AuthEnableResponse>(1, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+    cluster.require_accounts([1; 3]).await;
     (compacted, newest)
 }
 
@@ -51,9 +38,9 @@ fn everything_at(revision: i64) -> RangeRequest {
 #[tokio::test]
 async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
     let mut old = Cluster::start("raft").await;
-    let (compacted, newest) = fill(&mut old).await;
+    let (compacted, newest) = fill(&old).await;
     assert!(old.snapshot(2).await.is_err(), "only an administrator gets one");
-    log_in(&mut old).await;
+    old.log_in().await;
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("backup.db");
     fs::write(&file, old.snapshot(2).await.unwrap()).unwrap();
@@ -69,7 +56,7 @@ async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
         let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty");
         // All members take the token of the first, so they have derived the same key.
-        log_in(&mut new).await;
+        new.log_in().await;
         for (id, revision) in (1..=3).zip(compacted..=newest) {
             let was: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
             let is: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();

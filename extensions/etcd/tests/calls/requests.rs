@@ -1,11 +1,9 @@
 //! What the table of calls cannot show: clients that leave early, permissions that are lost, and a member without a leader.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-
 use std::time::Duration;
 
 use prost::Message;
-use quorate::{LocalNetwork, MemoryLog, Node, NodeConfig, Raft};
+use quorate::{Node, NodeConfig};
 use quorate_etcd::wire::request_op::Request as Operation;
 use quorate_etcd::wire::v3electionpb::{LeaderRequest, LeaderResponse};
 use quorate_etcd::wire::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -16,8 +14,7 @@ use quorate_etcd::wire::{
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quorate_etcd::{Access, AccountChange, Caller, Command, Server, ServerConfig, State};
-use tokio::net::TcpListener;
+use quorate_etcd::{Access, AccountChange, Caller, Command, State};
 use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -30,18 +27,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A connection to the first member of a cluster with so many. The others don't run.
 async fn first_of(members: u64) -> (Node<State>, Channel) {
-    let state = State::default();
-    let watches = state.watches();
-    let node = Node::builder("requests", 1, 1..=members, state).engine::<Raft>();
-    let node = node.config(NodeConfig::default().request_deadline(Duration::from_secs(2)));
-    let node: Node<State> =
-        node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let config = ServerConfig::default().bcrypt_cost(4);
-    let server = Server::with_config(node.clone(), watches, &config).unwrap();
-    tokio::spawn(async move { server.accept(listener).await });
+    let (node, url) =
+        crate::ours(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
     (node, Endpoint::from_shared(url).unwrap().connect().await.unwrap())
+}
+
+async fn client(channel: &Channel) -> Grpc<Channel> {
+    let mut client = Grpc::new(channel.clone());
+    client.ready().await.unwrap();
+    client
 }
 
 async fn call<Q, A>(channel: &Channel, method: &'static str, request: Q) -> Result<A, Status>
@@ -57,8 +51,7 @@ where
     Q: Message + 'static,
     A: Message + Default + 'static,
 {
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.unwrap();
+    let mut client = client(channel).await;
     let path = PathAndQuery::from_static(method);
     client.unary(with(token, request), path, ProstCodec::default()).await.map(Response::into_inner)
 }
@@ -73,8 +66,7 @@ fn with<T>(token: &str, message: T) -> Request<T> {
 
 #[tokio::test]
 async fn who_leaves_the_queue_for_a_lock_holds_nobody_up_and_can_come_back() {
-    let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
+    let (_node, channel) = first_of(1).await;
     for id in 1..=3 {
         let grant = LeaseGrantRequest { ttl: 600, id };
         call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
@@ -95,13 +87,7 @@ async fn who_leaves_the_queue_for_a_lock_holds_nobody_up_and_can_come_back() {
     }
     let second = tokio::spawn(lock(2));
     // Behind it, all that came before is done.
-    call::<_, PutResponse>(
-        &channel,
-        "/etcdserverpb.KV/Put",
-        PutRequest { key: "k".into(), ..PutRequest::default() },
-    )
-    .await
-    .unwrap();
+    put(&channel, "", "k").await.unwrap();
     unlock(first).await;
     let second = timeout(PATIENCE, second).await.unwrap().unwrap().unwrap().key;
     for step in 0..100 {
@@ -123,8 +109,7 @@ async fn without_a_leader_only_reads_are_answered_that_may_be_old() {
     assert!(read(true).await.unwrap().succeeded);
     assert_eq!(read(false).await.unwrap_err().code(), Code::Unavailable);
 
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.unwrap();
+    let mut client = client(&channel).await;
     let path = PathAndQuery::from_static("/v3electionpb.Election/Observe");
     let request = Request::new(LeaderRequest { name: "e".into() });
     let leaders = client.server_streaming(request, path, ProstCodec::<_, LeaderResponse>::default()).await;
@@ -134,15 +119,13 @@ async fn without_a_leader_only_reads_are_answered_that_may_be_old() {
 
 #[tokio::test]
 async fn a_list_in_parts_is_the_whole_list() {
-    let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
+    let (_node, channel) = first_of(1).await;
     for key in ["a", "b", "c", "d", "e"] {
         let put = PutRequest { key: key.into(), value: vec![7; 300 << 10].into(), ..PutRequest::default() };
         call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
     }
     let list = async |request: RangeRequest| {
-        let mut client = Grpc::new(channel.clone());
-        client.ready().await.unwrap();
+        let mut client = client(&channel).await;
         let (path, codec) =
             (PathAndQuery::from_static("/etcdserverpb.KV/RangeStream"), ProstCodec::default());
         let mut parts = client.server_streaming(Request::new(request), path, codec).await?.into_inner();
@@ -170,8 +153,7 @@ async fn a_list_in_parts_is_the_whole_list() {
 
 #[tokio::test]
 async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
-    let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
+    let (_node, channel) = first_of(1).await;
     // More keys than are searched at once, and more bytes than the client takes before it reads.
     let pair = |number: i64| KeyValue {
         key: format!("{number:03}").into(),
@@ -187,8 +169,7 @@ async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
         call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
     }
     let all = RangeRequest { key: "0".into(), range_end: "3".into(), ..RangeRequest::default() };
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.unwrap();
+    let mut client = client(&channel).await;
     let (path, codec) = (PathAndQuery::from_static("/etcdserverpb.KV/Range"), ProstCodec::default());
     let mut unread =
         client.server_streaming(Request::new(all.clone()), path, codec).await.unwrap().into_inner();
@@ -204,8 +185,7 @@ async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
 
 #[tokio::test]
 async fn a_lease_that_nobody_renews_ends_with_its_keys() {
-    let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
+    let (_node, channel) = first_of(1).await;
     let mut answers = watch(&channel, "").await;
     // On a busy machine a lease may end before its key is put.
     for id in 1.. {
@@ -222,12 +202,10 @@ async fn a_lease_that_nobody_renews_ends_with_its_keys() {
 
 #[tokio::test]
 async fn each_holder_of_a_lock_is_told_a_higher_fencing_token() {
-    let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
+    let (_node, channel) = first_of(1).await;
     let mut tokens = Vec::new();
     for _ in 0..2 {
-        let mut client = Grpc::new(channel.clone());
-        client.ready().await.unwrap();
+        let mut client = client(&channel).await;
         let (path, lock) =
             (PathAndQuery::from_static("/v3lockpb.Lock/Lock"), LockRequest { name: "l".into(), lease: 0 });
         let held: Response<LockResponse> =
@@ -282,8 +260,7 @@ async fn watch(channel: &Channel, token: &str) -> Streaming<WatchResponse> {
     let create =
         WatchCreateRequest { key: "a/".into(), range_end: "a0".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.unwrap();
+    let mut client = client(channel).await;
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
     let requests = with(token, futures::stream::iter([create]));
     let mut answers = client.streaming(requests, path, ProstCodec::default()).await.unwrap().into_inner();
@@ -298,7 +275,6 @@ async fn hear(answers: &mut Streaming<WatchResponse>) -> WatchResponse {
 #[tokio::test]
 async fn a_watch_ends_with_the_permission_and_shows_nothing_after() {
     let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
     let mut anonymous = watch(&channel, "").await;
     require_accounts(&node, &channel).await;
     let end = hear(&mut anonymous).await;
@@ -323,7 +299,6 @@ async fn a_watch_ends_with_the_permission_and_shows_nothing_after() {
 #[tokio::test]
 async fn a_token_ends_with_the_password_and_with_the_user() {
     let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
     require_accounts(&node, &channel).await;
     let root = log_in(&channel, "root", "secret").await.unwrap();
     let ann = log_in(&channel, "ann", "secret").await.unwrap();
@@ -349,7 +324,6 @@ async fn a_token_ends_with_the_password_and_with_the_user() {
 #[tokio::test]
 async fn a_lock_needs_permissions_and_is_given_up_without_them() {
     let (node, channel) = first_of(1).await;
-    node.wait_for_leader().await.unwrap();
     require_accounts(&node, &channel).await;
     let root = log_in(&channel, "root", "secret").await.unwrap();
     let ann = log_in(&channel, "ann", "secret").await.unwrap();

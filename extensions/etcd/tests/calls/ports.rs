@@ -1,0 +1,172 @@
+//! The port for clients beside gRPC: health and metrics over plain HTTP, and TLS.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+use crate::first_member;
+use credentials::tls::{Certificate, authorities, caller};
+use quorate::{Node, NodeConfig};
+use quorate_etcd::{AccountChange, Caller, Command, Hidden, Offer, Server, ServerConfig, State, Tls};
+use rcgen::DnType;
+use tempfile::TempDir;
+use tests::authority::Authority;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// A server with a single member, which accepts clients there.
+async fn serve(offer: Offer, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
+    first_member(1, NodeConfig::default(), &ServerConfig::default(), (offer, tls)).await
+}
+
+async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<String> {
+    stream
+        .write_all(format!("{request} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").as_bytes())
+        .await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer)
+}
+
+async fn get(address: SocketAddr, path: &str) -> String {
+    ask(TcpStream::connect(address).await.unwrap(), &format!("GET {path}")).await.unwrap()
+}
+
+#[tokio::test]
+async fn probes_and_dashboards_find_what_etcd_shows() {
+    let (_node, address) = serve(Offer::Everything, None).await;
+    for (path, status, shown) in [
+        ("/health", "200", r#"{"health":"true","reason":""}"#),
+        ("/health?serializable=true", "200", r#""health":"true""#),
+        ("/livez", "200", "ok"),
+        ("/readyz?verbose", "200", "[+]linearizable_read ok"),
+        ("/version", "200", r#"{"etcdserver":"3.6.5-quorate."#),
+        ("/metrics", "200", "\netcd_server_has_leader 1\n"),
+        ("/v3/kv/range", "404", "not found"),
+    ] {
+        let answer = get(address, path).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(shown), "{answer}");
+    }
+    let refused = ask(TcpStream::connect(address).await.unwrap(), "POST /health").await.unwrap();
+    assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_client_beyond_the_limit_waits_until_another_one_leaves() {
+    let config = ServerConfig::default().connections_max(1);
+    let (_node, address) = first_member(1, NodeConfig::default(), &config, (Offer::Everything, None)).await;
+    let first = TcpStream::connect(address).await.unwrap();
+    let mut second = pin!(get(address, "/livez"));
+    timeout(Duration::from_millis(100), &mut second).await.unwrap_err();
+    drop(first);
+    assert!(second.await.ends_with("ok\n"));
+}
+
+#[tokio::test]
+async fn calls_are_counted_unless_their_method_is_made_up() {
+    let (_node, address) = serve(Offer::Everything, None).await;
+    for method in ["Put", "Put", "Invented"] {
+        let call =
+            format!("POST /etcdserverpb.KV/{method} HTTP/1.1\r\nContent-Type: application/grpc\r\nX: ");
+        ask(TcpStream::connect(address).await.unwrap(), &call).await.unwrap();
+    }
+    let shown = get(address, "/metrics").await;
+    let counted =
+        r#"{grpc_code="Internal",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 2"#;
+    assert!(shown.contains(counted) && !shown.contains("Invented"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_port_for_metrics_shows_no_key() {
+    let (_node, address) = serve(Offer::Metrics, None).await;
+    assert!(get(address, "/health").await.contains("true"));
+    let range = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nContent-Type: application/grpc\r\nX: ";
+    let refused = ask(TcpStream::connect(address).await.unwrap(), range).await.unwrap();
+    assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
+}
+
+/// A certificate for this machine with this common name, and its key.
+fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
+    authority.issue_with(&["localhost"], |params| params.distinguished_name.push(DnType::CommonName, name))
+}
+
+/// The TLS of a member that demands certificates of this authority, and the folder of its files.
+fn demanding(authority: &Authority) -> (Tls, TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: Vec<u8>| {
+        std::fs::write(folder.path().join(name), text).unwrap();
+        folder.path().join(name)
+    };
+    let ([certificate, key], root) = (signed(authority, "member"), file("ca.pem", authority.pem()));
+    (Tls::from_files(file("own.pem", certificate), file("key.pem", key), Some(root)).unwrap(), folder)
+}
+
+/// Connects as a client that shows a certificate with this name, or none.
+async fn connect(
+    address: SocketAddr,
+    authority: &Authority,
+    name: Option<&str>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let own = name.map(|name| signed(authority, name));
+    let own = own.map(|[certificate, key]| Certificate::parse(&certificate, &key, "the client's").unwrap());
+    let roots = authorities(&authority.pem(), "").unwrap();
+    let connector = TlsConnector::from(caller(roots, own.as_ref(), b"http/1.1").unwrap());
+    connector.connect("localhost".try_into().unwrap(), TcpStream::connect(address).await.unwrap()).await
+}
+
+/// Puts the key "a" with a certificate of this name. HTTP/1 shows the head of the answer, where gRPC has its refusals.
+async fn put(address: SocketAddr, authority: &Authority, name: &str) -> String {
+    let mut stream = connect(address, authority, Some(name)).await.unwrap();
+    let request = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\
+        Content-Type: application/grpc\r\nContent-Length: 8\r\n\r\n\0\0\0\0\x03\x0a\x01a";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).await.unwrap();
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+#[tokio::test]
+async fn a_certificate_names_its_user() {
+    let authority = Authority::default();
+    let (tls, _folder) = demanding(&authority);
+    let (node, address) = serve(Offer::Everything, Some(tls.name_users())).await;
+    let text = ToOwned::to_owned;
+    for change in [
+        AccountChange::AddUser { name: text("root"), password: None },
+        AccountChange::GrantRole { user: text("root"), role: text("root") },
+        AccountChange::AddUser { name: text("ann"), password: None },
+        AccountChange::Enable { key: Hidden([7; 32]) },
+    ] {
+        node.propose(Command::Account(Caller::Server, change)).await.unwrap().unwrap();
+    }
+    for (name, refused) in
+        [("ann", "permission%20denied"), ("nobody", "permission%20denied"), ("", "user%20name%20is%20empty")]
+    {
+        let answer = put(address, &authority, name).await;
+        assert!(answer.contains(refused), "{name}: {answer}");
+    }
+    let answer = put(address, &authority, "root").await;
+    assert!(answer.starts_with("HTTP/1.1 200") && !answer.contains("denied"), "{answer}");
+}
+
+#[tokio::test]
+async fn an_encrypted_port_admits_clients_with_the_right_certificate() {
+    let authority = Authority::default();
+    let (tls, _folder) = demanding(&authority);
+    let (_node, address) = serve(Offer::Everything, Some(tls)).await;
+    let health = async |name| ask(connect(address, &authority, name).await?, "GET /health").await;
+    assert!(health(Some("client")).await.unwrap().contains("true"));
+    health(None).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn an_option_outside_of_its_range_is_refused() {
+    let [node] = quorate::local::cluster(State::default).unwrap();
+    let config = ServerConfig::default().bcrypt_cost(99);
+    let refusal = Server::with_config(node, State::default().watches(), &config).err().unwrap().to_string();
+    assert!(["bcrypt_cost", "99", "31"].iter().all(|part| refusal.contains(part)), "{refusal}");
+}
