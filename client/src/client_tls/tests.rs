@@ -1,38 +1,27 @@
 //! Client and member greet each other with TLS on both sides, on one, and with wrong certificates.
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
+#[path = "../../../tests/authority.rs"]
+mod authority;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::join;
 use tokio::net::TcpListener;
 
+use self::authority::Authority;
 use super::*;
 use crate::access::{ClientAccess, Permission};
 use crate::client_credentials::ClientCredentials;
 use crate::greeting::{admit, introduce};
 use crate::listener_tls::ListenerTls;
 
-type Issuer = CertifiedIssuer<'static, KeyPair>;
-
-fn authority() -> Issuer {
-    let mut params = CertificateParams::new([]).unwrap();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
-}
-
-/// A certificate for these names, and its key.
-fn issue(authority: &Issuer, names: &[&str]) -> [Vec<u8>; 2] {
-    let key = KeyPair::generate().unwrap();
-    let params = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
-    [params.signed_by(&key, authority).unwrap().pem().into(), key.serialize_pem().into()]
-}
-
-fn listener_tls(authority: &Issuer, names: &[&str]) -> ListenerTls {
-    let [certificate, key] = issue(authority, names);
+fn listener_tls(authority: &Authority, names: &[&str]) -> ListenerTls {
+    let [certificate, key] = authority.issue(names);
     ListenerTls::from_pem(&certificate, &key).unwrap()
 }
 
-fn client_tls(authority: &Issuer) -> ClientTls {
-    ClientTls::from_pem(authority.pem().as_bytes()).unwrap()
+fn client_tls(authority: &Authority) -> ClientTls {
+    ClientTls::from_pem(&authority.pem()).unwrap()
 }
 
 /// The answer to a client that dials this host, and the permission that the member grants it.
@@ -73,7 +62,7 @@ const WRITES: (Result<(), String>, Option<Permission>) = (Ok(()), Some(Permissio
 
 #[tokio::test]
 async fn the_certificate_of_a_member_names_the_host_that_is_dialled() {
-    let ours = authority();
+    let ours = Authority::default();
     let access = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1", "node-1.example"]));
     let credentials = ClientCredentials::from(client_tls(&ours));
     for host in ["127.0.0.1", "node-1.example"] {
@@ -86,13 +75,16 @@ async fn the_certificate_of_a_member_names_the_host_that_is_dialled() {
     assert_eq!(greet_at("node-2.example", &access, &named).await, WRITES);
     let wrongly_named = client_tls(&ours).server_name("node-2.example").unwrap();
     reports(greet(&access, wrongly_named).await, "dial one of these names");
-    reports(greet(&access, client_tls(&authority())).await, "another authority has signed its certificate");
+    reports(
+        greet(&access, client_tls(&Authority::default())).await,
+        "another authority has signed its certificate",
+    );
     assert!(client_tls(&ours).server_name("a b").unwrap_err().to_string().contains("is no host name"));
 }
 
 #[tokio::test]
 async fn a_peer_without_tls_gets_an_error_that_says_so() {
-    let ours = authority();
+    let ours = Authority::default();
     let demanding = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1"]));
     for without in [ClientCredentials::default(), ClientCredentials::default().of_operator()] {
         reports(greet(&demanding, without).await, "it demands TLS; give the client the certificate");
@@ -102,25 +94,28 @@ async fn a_peer_without_tls_gets_an_error_that_says_so() {
 
 #[tokio::test]
 async fn certificates_and_secrets_give_permissions() {
-    let (ours, operators) = (authority(), authority());
+    let (ours, operators) = (Authority::default(), Authority::default());
     let secret = |byte| credentials::Secret::new([byte; 32]).unwrap();
     let tls = listener_tls(&ours, &["127.0.0.1"]);
-    let tls = tls.admit_pem(Permission::Administer, operators.pem().as_bytes()).unwrap();
-    let tls = tls.admit_pem(Permission::Read, ours.pem().as_bytes()).unwrap();
+    let tls = tls.admit_pem(Permission::Administer, &operators.pem()).unwrap();
+    let tls = tls.admit_pem(Permission::Read, &ours.pem()).unwrap();
     let access = ClientAccess::default().tls(tls);
     assert!(!access.is_open_to(Permission::Read));
-    let presenting = |authority: &Issuer| {
-        let [certificate, key] = issue(authority, &["somebody"]);
+    let presenting = |authority: &Authority| {
+        let [certificate, key] = authority.issue(&["somebody"]);
         client_tls(&ours).certificate_pem(&certificate, &key).unwrap()
     };
     let may = |permission| (Ok(()), Some(permission));
     assert_eq!(greet(&access, presenting(&operators)).await, may(Permission::Administer));
     assert_eq!(greet(&access, presenting(&ours)).await, may(Permission::Read));
     reports(greet(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
-    reports(greet(&access, presenting(&authority())).await, "it does not accept the client's certificate");
+    reports(
+        greet(&access, presenting(&Authority::default())).await,
+        "it does not accept the client's certificate",
+    );
     // Beside a certificate, a secret counts as without.
     let access = access.secret(Permission::Write, secret(1));
-    let both = |authority: &Issuer| ClientCredentials::from(presenting(authority)).secret(secret(1));
+    let both = |authority: &Authority| ClientCredentials::from(presenting(authority)).secret(secret(1));
     assert_eq!(greet(&access, both(&ours)).await, may(Permission::Write));
     assert_eq!(greet(&access, both(&operators)).await, may(Permission::Administer));
     let with_secret = |byte| ClientCredentials::from(client_tls(&ours)).secret(secret(byte));
@@ -130,12 +125,12 @@ async fn certificates_and_secrets_give_permissions() {
 
 #[tokio::test]
 async fn replaced_certificates_serve_new_connections() {
-    let (old, new) = (authority(), authority());
+    let (old, new) = (Authority::default(), Authority::default());
     let folder = std::env::temp_dir().join(format!("quorate-client-tls-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     let [certificate, key, ca] = ["node.pem", "node-key.pem", "ca.pem"].map(|name| folder.join(name));
-    let save = |authority: &Issuer| {
-        let [certificate_pem, key_pem] = issue(authority, &["127.0.0.1"]);
+    let save = |authority: &Authority| {
+        let [certificate_pem, key_pem] = authority.issue(&["127.0.0.1"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
         std::fs::write(&key, key_pem).unwrap();
         std::fs::write(&ca, authority.pem()).unwrap();
@@ -154,23 +149,23 @@ async fn replaced_certificates_serve_new_connections() {
     let unread = listener.reload().unwrap_err().to_string();
     assert!(unread.contains("correct its path or its rights"), "{unread}");
     assert_eq!(greet(&access, client.clone()).await, WRITES, "nothing changes then");
-    let [certificate, key] = issue(&old, &["127.0.0.1"]);
+    let [certificate, key] = old.issue(&["127.0.0.1"]);
     listener.replace(&certificate, &key).unwrap();
     reports(greet(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
 async fn a_clone_that_was_kept_replaces_what_was_completed_later() {
-    let (ours, operators) = (authority(), authority());
+    let (ours, operators) = (Authority::default(), Authority::default());
     let folder = tempfile::tempdir().unwrap();
     let [certificate, key] = ["client.pem", "client-key.pem"].map(|name| folder.path().join(name));
-    let save = |authority: &Issuer| {
-        let [certificate_pem, key_pem] = issue(authority, &["somebody"]);
+    let save = |authority: &Authority| {
+        let [certificate_pem, key_pem] = authority.issue(&["somebody"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
         std::fs::write(&key, key_pem).unwrap();
     };
     let kept = listener_tls(&ours, &["127.0.0.1"]);
-    let tls = kept.clone().admit_pem(Permission::Administer, operators.pem().as_bytes()).unwrap();
+    let tls = kept.clone().admit_pem(Permission::Administer, &operators.pem()).unwrap();
     let access = ClientAccess::default().tls(tls);
     save(&ours);
     let kept_client = client_tls(&ours);
@@ -179,20 +174,20 @@ async fn a_clone_that_was_kept_replaces_what_was_completed_later() {
     save(&operators);
     kept_client.reload().unwrap();
     assert_eq!(greet(&access, client.clone()).await, (Ok(()), Some(Permission::Administer)));
-    let [certificate, key] = issue(&authority(), &["127.0.0.1"]);
+    let [certificate, key] = Authority::default().issue(&["127.0.0.1"]);
     kept.replace(&certificate, &key).unwrap();
     reports(greet(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
 async fn what_is_added_to_one_clone_is_not_in_the_others() {
-    let (ours, operators) = (authority(), authority());
+    let (ours, operators) = (Authority::default(), Authority::default());
     let tls = listener_tls(&ours, &["127.0.0.1"]);
     let open = ClientAccess::default().tls(tls.clone());
-    let tls = tls.admit_pem(Permission::Administer, operators.pem().as_bytes()).unwrap();
+    let tls = tls.admit_pem(Permission::Administer, &operators.pem()).unwrap();
     let closed = ClientAccess::default().tls(tls);
     let client = client_tls(&ours);
-    let [certificate, key] = issue(&operators, &["somebody"]);
+    let [certificate, key] = operators.issue(&["somebody"]);
     let operator = client.clone().certificate_pem(&certificate, &key).unwrap();
     assert_eq!(greet(&closed, operator.clone()).await, (Ok(()), Some(Permission::Administer)));
     reports(greet(&closed, client.clone()).await, "it asks for a secret or a certificate");
@@ -201,7 +196,7 @@ async fn what_is_added_to_one_clone_is_not_in_the_others() {
 
 #[tokio::test]
 async fn listeners_of_ones_own_are_encrypted_too() {
-    let ours = authority();
+    let ours = Authority::default();
     let (tls, client) = (listener_tls(&ours, &["127.0.0.1"]), client_tls(&ours));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -212,7 +207,7 @@ async fn listeners_of_ones_own_are_encrypted_too() {
     let answering = async { tls.accept(accept().await).await.unwrap().0.write_u8(7).await };
     assert_eq!(join!(calling, answering).0.unwrap(), 7);
 
-    let browser = tls::caller(tls::authorities(ours.pem().as_bytes(), "").unwrap(), None, b"http/1.1");
+    let browser = tls::caller(tls::authorities(&ours.pem(), "").unwrap(), None, b"http/1.1");
     let browser = TlsConnector::from(browser.unwrap());
     let calling = async { browser.connect(address.ip().into(), dial().await).await.unwrap().read_u8().await };
     let answering = async { tls.clone().accept_http(accept().await).await.unwrap().write_u8(8).await };
@@ -228,7 +223,7 @@ async fn a_refusal_is_not_lost_with_what_the_client_still_sends() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (member, _) = listener.accept().await.unwrap();
-    let tls = listener_tls(&authority(), &["127.0.0.1"]);
+    let tls = listener_tls(&Authority::default(), &["127.0.0.1"]);
     let sending = async {
         client.write_all(&vec![0xff; 50_000]).await.unwrap();
         let mut alert = Vec::new();

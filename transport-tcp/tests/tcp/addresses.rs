@@ -42,6 +42,8 @@ async fn bound_to_one_address_and_advertised_at_another() {
     assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string(), "the status has what is dialled");
 }
 
+const NAME: &str = "node-2.orchard:7000";
+
 /// Names and where they lead, which may change.
 #[derive(Clone, Default, Debug)]
 struct Names(Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>);
@@ -81,7 +83,6 @@ async fn an_unknown_host_name_is_logged_once() {
 
 #[tokio::test]
 async fn a_name_is_looked_up_again_for_every_connection() {
-    const NAME: &str = "node-2.orchard:7000";
     let names = Names::default();
     let a = listen().await;
     let a_at = a.local_addr();
@@ -105,7 +106,6 @@ async fn a_name_is_looked_up_again_for_every_connection() {
 
 #[tokio::test]
 async fn an_address_that_does_not_answer_hides_no_other() {
-    const NAME: &str = "node-2.orchard:7000";
     // Its system accepts the connection, but no process sends anything.
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (a, b) = (listen().await, listen().await);
@@ -120,7 +120,6 @@ async fn an_address_that_does_not_answer_hides_no_other() {
 
 #[tokio::test]
 async fn a_refusal_at_one_address_is_reported_though_the_next_is_dead() {
-    const NAME: &str = "node-2.orchard:7000";
     let (a, c) = (listen().await, listen().await);
     let (_held, nobody) = crate::member::nowhere();
     let names = Names::default();
@@ -134,7 +133,6 @@ async fn a_refusal_at_one_address_is_reported_though_the_next_is_dead() {
 /// The limit is an hour: a test that waits for a share of it fails.
 #[tokio::test]
 async fn an_address_that_does_not_answer_costs_little_at_every_connection() {
-    const NAME: &str = "node-2.orchard:7000";
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (a, b) = (listen().await, listen().await);
     let (at_a, at_b) = (a.local_addr(), b.local_addr());

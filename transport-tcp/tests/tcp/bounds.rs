@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use consensus_api::{Arrival, Frame, Lane, NodeId, SendError, Transport};
 use quorate_transport_tcp::Options;
-use tokio::net::TcpListener;
 
 use crate::member::{Member, bytes, frame, identity, listen, options};
 use crate::speaker::{Speaker, Wire, hello};
@@ -26,9 +25,8 @@ async fn fill(member: &mut Member, to: u64) -> u32 {
 
 #[tokio::test]
 async fn a_full_queue_tells_and_leaves_the_other_lanes_alone() {
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = Options { data_queue_bytes_max: 1 << 20, ..options() };
-    let mut a = Member::start(listen().await, &identity(1), &[(2, silent.local_addr().unwrap())], options);
+    let (mut a, silent) = Member::dialling(options).await;
     let _reads_nothing = Speaker::answer(&silent, &identity(2), 1).await;
     fill(&mut a, 2).await;
     a.send(2, Lane::Control, &frame(b"still taken"));
@@ -70,8 +68,7 @@ async fn a_member_takes_and_passes_on_what_others_may_make() {
 /// Earlier versions accept no more than their option allows, and announce that limit.
 #[tokio::test]
 async fn a_frame_that_is_too_large_for_a_peer_is_not_taken() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut a = Member::start(listen().await, &identity(1), &[(2, b.local_addr().unwrap())], options());
+    let (mut a, b) = Member::dialling(options()).await;
     // Before they met, the other's limit is not known: the frame is taken, and dropped at the handshake.
     let large = |len: usize| Frame { head: bytes(30, 0), body: vec![7; len - 30].into() };
     a.send(2, Lane::Data, &large((16 << 20) + 1));

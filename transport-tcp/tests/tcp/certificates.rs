@@ -1,12 +1,16 @@
 //! With TLS, a node refuses peers without the right certificate, and both report the cause.
 
+#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
+#[path = "../../../tests/authority.rs"]
+mod authority;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{Arrival, ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport};
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use rcgen::ExtendedKeyUsagePurpose;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
@@ -16,6 +20,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use self::authority::Authority;
 use crate::member::{Member, frame, identity, listen, options};
 use crate::speaker::{REFUSAL, Speaker, Wire, hello};
 
@@ -23,32 +28,16 @@ const A_WHILE: Duration = Duration::from_millis(300);
 /// What node 1 says of node 2 when that shows a wrong certificate.
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
-/// Signs certificates.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
-
 impl Authority {
-    fn new() -> Self {
-        let mut params = CertificateParams::new([]).unwrap();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
-    }
-
-    fn pem(&self) -> String {
-        self.0.pem()
-    }
-
-    /// A certificate for this name and its key.
-    fn issue(&self, name: &str) -> (String, String) {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
+    /// A certificate that names both uses of a member, and its key.
+    fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
+        let uses = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.issue_with(&[name], |params| params.extended_key_usages = uses)
     }
 
     fn tls(&self, name: &str) -> Tls {
-        let (certificate, key) = self.issue(name);
-        Tls::from_pem(certificate.as_bytes(), key.as_bytes(), self.pem().as_bytes()).unwrap()
+        let [certificate, key] = self.issue_to(name);
+        Tls::from_pem(&certificate, &key, &self.pem()).unwrap()
     }
 }
 
@@ -95,7 +84,7 @@ async fn nothing_arrives(members: [Member; 2]) {
 
 #[tokio::test]
 async fn members_meet_and_talk() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let [mut a, mut b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
     a.talk(&mut b).await;
     // More than a record, a socket and a queue take at once, in both parts.
@@ -109,7 +98,7 @@ async fn members_meet_and_talk() {
 
 #[tokio::test]
 async fn a_secret_within_tls_is_proven_as_well() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let secret = Secret::new("the very same secret").unwrap();
     let equip = |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(secret.clone());
     let [mut a, mut b] = Member::pair_with(equip).await;
@@ -118,7 +107,7 @@ async fn a_secret_within_tls_is_proven_as_well() {
 
 #[tokio::test]
 async fn a_certificate_of_an_unknown_authority() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
+    let (ours, theirs) = (Authority::default(), Authority::default());
     let [mut a, mut b] = pair([Some(ours.tls(&name(1))), Some(theirs.tls(&name(2)))]).await;
     reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     reports(&mut b, "does not accept the certificate of", None).await;
@@ -127,7 +116,7 @@ async fn a_certificate_of_an_unknown_authority() {
 
 #[tokio::test]
 async fn a_certificate_that_is_anothers() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     // Node 2 has stolen the certificate of node 3, and says that it is node 2.
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
@@ -146,11 +135,11 @@ async fn answer_to_caller(
     application: Option<&[u8]>,
     a: &Member,
 ) -> Vec<u8> {
-    let (certificate, key) = authority.issue(name);
-    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+    let [certificate, key] = authority.issue_to(name);
+    let chain = vec![CertificateDer::from_pem_slice(&certificate).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(&key).unwrap();
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_slice(&authority.pem()).unwrap()).unwrap();
     let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
@@ -170,7 +159,7 @@ async fn answer_to_caller(
 /// Node 3 has a certificate of its own, and calls as node 2.
 #[tokio::test]
 async fn a_caller_whose_certificate_is_anothers() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let [mut a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
     let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&answer));
@@ -180,7 +169,7 @@ async fn a_caller_whose_certificate_is_anothers() {
 /// The certificate is right, and what it is used for is not.
 #[tokio::test]
 async fn a_caller_who_does_not_say_what_it_wants_to_speak() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let a = listen().await;
     let (_held, nowhere) = crate::member::nowhere();
     let mut a = member(a, 1, &[(2, nowhere)], &authority.tls(&name(1)));
@@ -192,14 +181,14 @@ async fn a_caller_who_does_not_say_what_it_wants_to_speak() {
 /// The same for the side that answers, such as a proxy in front of the member.
 #[tokio::test]
 async fn an_answerer_who_does_not_say_what_it_speaks() {
-    let authority = Authority::new();
-    let (certificate, key) = authority.issue(&name(2));
-    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    let authority = Authority::default();
+    let [certificate, key] = authority.issue_to(&name(2));
+    let chain = vec![CertificateDer::from_pem_slice(&certificate).unwrap()];
     let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap())
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&key).unwrap())
         .unwrap();
     let answerer = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = answerer.local_addr().unwrap();
@@ -218,7 +207,7 @@ async fn an_answerer_who_does_not_say_what_it_speaks() {
 
 #[tokio::test]
 async fn a_member_without_tls() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let [mut a, mut b] = pair([Some(authority.tls(&name(1))), None]).await;
     reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
     let words = "node 1 demands TLS, and node 2 called without; use TLS on all nodes or on none";
@@ -228,10 +217,9 @@ async fn a_member_without_tls() {
 
 #[tokio::test]
 async fn a_plain_caller_is_refused_with_a_reason() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let [a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
-    let mut caller = Speaker::dial(a.tcp.local_addr()).await;
-    caller.say(&Wire::hello(&hello([1, 1], &identity(2), 1)).bytes()).await;
+    let mut caller = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
     let refusal = caller.hear().await.unwrap();
     assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 11));
     caller.is_hung_up().await;
@@ -245,13 +233,13 @@ async fn a_plain_caller_is_refused_with_a_reason() {
 
 #[tokio::test]
 async fn certificates_are_replaced_while_it_runs() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let (old, new) = (Authority::default(), Authority::default());
     let certificates = [1, 2].map(|node| old.tls(&name(node)));
     let [mut a, mut b] = pair(certificates.clone().map(Some)).await;
     a.talk(&mut b).await;
     let replace = |tls: &Tls, node: u64| {
-        let (certificate, key) = new.issue(&name(node));
-        tls.replace(certificate.as_bytes(), key.as_bytes(), new.pem().as_bytes())
+        let [certificate, key] = new.issue_to(&name(node));
+        tls.replace(&certificate, &key, &new.pem())
     };
     // One of another node is not taken, and all stays as it was.
     let refused = replace(&certificates[0], 2).unwrap_err().to_string();
@@ -276,17 +264,17 @@ async fn certificates_are_replaced_while_it_runs() {
 
 #[tokio::test]
 async fn what_keeps_it_from_starting() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let pem = authority.pem();
-    let (certificate, key) = authority.issue(&name(1));
+    let [certificate, key] = authority.issue_to(&name(1));
     let says = |problem: String, words: &str| assert!(problem.contains(words), "{problem:?} lacks {words:?}");
-    let parse = |certificate: &str, key: &str, authority: &str| {
-        Tls::from_pem(certificate.as_bytes(), key.as_bytes(), authority.as_bytes()).unwrap_err().to_string()
+    let parse = |certificate: &[u8], key: &[u8], authority: &[u8]| {
+        Tls::from_pem(certificate, key, authority).unwrap_err().to_string()
     };
-    says(parse("", &key, &pem), "the node's certificate cannot be read as PEM");
+    says(parse(b"", &key, &pem), "the node's certificate cannot be read as PEM");
     says(parse(&certificate, &certificate, &pem), "the node's private key cannot be read as PEM");
     says(parse(&certificate, &key, &key), "the authority's certificate cannot be read as PEM");
-    says(parse(&certificate, &authority.issue("x.y").1, &pem), "certificate and private key do not fit");
+    says(parse(&certificate, &authority.issue_to("x.y")[1], &pem), "certificate and private key do not fit");
     says(
         Tls::from_files("/nowhere", "/nowhere", "/nowhere").unwrap_err().to_string(),
         "cannot read /nowhere",

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use consensus_api::{Arrival, ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport};
 use quorate_transport_tcp::Options;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpSocket;
 
 use crate::journal::lines_with;
 use crate::member::{Member, frame, identity, listen, options};
@@ -15,8 +15,7 @@ const TIMES: usize = 30;
 
 #[tokio::test]
 async fn a_peer_that_refuses_each_time_is_logged_once() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut a = Member::start(listen().await, &identity(1), &[(2, b.local_addr().unwrap())], options());
+    let (mut a, b) = Member::dialling(options()).await;
     let words = "you are of another orchard, whose apples are sour";
     for _ in 0..TIMES {
         let (stream, _) = b.accept().await.unwrap();
@@ -38,8 +37,7 @@ async fn a_peer_that_this_node_refuses_each_time_is_logged_once() {
     let (mut a, at, _held) = Member::alone().await;
     let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
     for _ in 0..TIMES {
-        let mut speaker = Speaker::dial(at).await;
-        speaker.say(&Wire::hello(&hello([1, 1], &other, 1)).bytes()).await;
+        let mut speaker = Speaker::call(at, &hello([1, 1], &other, 1)).await;
         assert_eq!(speaker.hear().await.unwrap().kind, REFUSAL);
         speaker.is_hung_up().await;
     }
@@ -52,9 +50,8 @@ async fn a_peer_that_this_node_refuses_each_time_is_logged_once() {
 /// With the waits of the default options, nearly all of the time nothing happens.
 #[tokio::test]
 async fn a_peer_that_is_down_costs_few_attempts_and_one_line() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (mut a, b) = Member::dialling(Options::default()).await;
     let at = b.local_addr().unwrap();
-    let mut a = Member::start(listen().await, &identity(1), &[(2, at)], Options::default());
     let begin = Instant::now();
     let mut attempts = 0_u64;
     while begin.elapsed() < Duration::from_secs(3) {

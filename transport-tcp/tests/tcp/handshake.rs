@@ -93,8 +93,7 @@ async fn our_own_id() {
     let mut a = Member::start(a, &identity(1), &[(2, address)], options());
     let twin = identity(1);
     for _ in 0..3 {
-        let mut speaker = Speaker::dial(address).await;
-        speaker.say(&Wire::hello(&hello([1, 1], &twin, 1)).bytes()).await;
+        let mut speaker = Speaker::call(address, &hello([1, 1], &twin, 1)).await;
         let refusal = speaker.hear().await.unwrap();
         assert_eq!(refusal.kind, REFUSAL);
         assert!(String::from_utf8_lossy(&refusal.head).contains("two processes call themselves node 1"));
@@ -115,8 +114,7 @@ async fn two_processes_under_one_id() {
     let _newer = Speaker::greet(address, &second, 1).await;
     older.is_hung_up().await;
     // An incarnation that ended does not return: so it has not ended.
-    let mut older = Speaker::dial(address).await;
-    older.say(&Wire::hello(&hello([1, 1], &first, 1)).bytes()).await;
+    let mut older = Speaker::call(address, &hello([1, 1], &first, 1)).await;
     assert_eq!(older.hear().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
@@ -152,8 +150,7 @@ async fn a_mistaken_number_does_not_keep_out_the_member_that_returns() {
 
 /// Whether a node accepts this incarnation of node 2, which then disconnects.
 async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
-    let mut speaker = Speaker::dial(address).await;
-    speaker.say(&Wire::hello(&hello([1, 1], incarnation, 1)).bytes()).await;
+    let mut speaker = Speaker::call(address, &hello([1, 1], incarnation, 1)).await;
     speaker.hear().await.unwrap().kind == HELLO
 }
 
@@ -188,8 +185,7 @@ async fn a_caller_of_another_version() {
     let (mut a, address, _held) = Member::alone().await;
     let newer = identity(2);
     for _ in 0..3 {
-        let mut speaker = Speaker::dial(address).await;
-        speaker.say(&Wire::hello(&hello([2, 9], &newer, 1)).bytes()).await;
+        let mut speaker = Speaker::call(address, &hello([2, 9], &newer, 1)).await;
         assert_eq!(speaker.hear().await.unwrap().kind, REFUSAL);
     }
     let (_, reason) = a.refusal().await;

@@ -10,7 +10,7 @@ use consensus_api::{
     Arrival, ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, Reach, StoreId, Transport,
 };
 use quorate_transport_tcp::{Listener, Options, Tcp};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
 /// Longer than anything here takes on a busy machine; only a failing test waits for it.
@@ -69,9 +69,7 @@ impl Member {
         peers: &[(u64, SocketAddr)],
         options: Options,
     ) -> Self {
-        let mut tcp = listener.with_peers(identity.node, peers).with_options(options);
-        tcp.attach(identity).unwrap();
-        Self { tcp }
+        Self::attach(listener.with_peers(identity.node, peers).with_options(options), identity)
     }
 
     /// Attaches a transport that was put together by hand.
@@ -96,6 +94,12 @@ impl Member {
         let member = Self::start(listen().await, &identity(1), &[(2, nowhere)], options());
         let address = member.tcp.local_addr();
         (member, address, held)
+    }
+
+    /// Node 1, and the listener at which it dials node 2, which a test plays.
+    pub(crate) async fn dialling(options: Options) -> (Self, TcpListener) {
+        let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        (Self::start(listen().await, &identity(1), &[(2, peer.local_addr().unwrap())], options), peer)
     }
 
     /// Two members that are to meet.

@@ -7,7 +7,6 @@ use consensus_api::{
     Arrival, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, Reach, SendError, Transport,
 };
 use quorate_transport_tcp::{Listener, Options, Tcp};
-use tokio::net::TcpListener;
 
 use crate::member::{Member, frame, identity, listen, nowhere, options};
 use crate::speaker::{PING, Speaker, Wire};
@@ -60,8 +59,7 @@ async fn a_peer_that_starts_is_dialled_at_once_however_long_the_backoff_is() {
 async fn a_peer_that_never_started_is_reported_unreachable_once() {
     let (_held, gone) = nowhere();
     let peers = [(2, gone.to_string()), (3, "name.invalid:7000".to_owned())];
-    let mut a = Member { tcp: listen().await.with_peers(1, &peers).with_options(options()) };
-    a.tcp.attach(&identity(1)).unwrap();
+    let mut a = Member::attach(listen().await.with_peers(1, &peers).with_options(options()), &identity(1));
     let mut told = [a.next().await, a.next().await];
     told.sort_by_key(|arrival| format!("{arrival:?}"));
     assert_eq!(told, [Arrival::Unreachable(NodeId(2)), Arrival::Unreachable(NodeId(3))]);
@@ -73,8 +71,7 @@ async fn a_peer_has_a_name() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let names = peers.map(|(node, address)| (node, format!("localhost:{}", address.port())));
-    let mut a = Member { tcp: a.with_peers(1, &names).with_options(options()) };
-    a.tcp.attach(&identity(1)).unwrap();
+    let mut a = Member::attach(a.with_peers(1, &names).with_options(options()), &identity(1));
     let mut b = Member::start(b, &identity(2), &peers, options());
     a.send(2, Lane::Data, &frame(b"by name"));
     assert_eq!(b.frame().await, (NodeId(1), frame(b"by name")));
@@ -82,17 +79,14 @@ async fn a_peer_has_a_name() {
 
 #[tokio::test]
 async fn a_peer_that_vanishes_silently_is_detected() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = Options { silence_max: Duration::from_millis(200), ..options() };
-    let a = listen().await;
-    let a_at = a.local_addr();
-    let mut a = Member::start(a, &identity(1), &[(2, b.local_addr().unwrap())], options);
+    let (mut a, b) = Member::dialling(options).await;
     // Its system still accepts bytes, but no process answers a ping.
     let me = identity(2);
     let mut answered = Speaker::answer(&b, &me, 1).await;
     a.until(&Arrival::Connected(NodeId(2))).await;
     // On the connection the other way, nothing comes.
-    let mut dialled = Speaker::greet(a_at, &me, 1).await;
+    let mut dialled = Speaker::greet(a.tcp.local_addr(), &me, 1).await;
     a.until(&Arrival::Unreachable(NodeId(2))).await;
     assert_eq!(answered.hear().await.unwrap().kind, PING);
     answered.is_hung_up().await;
@@ -101,9 +95,8 @@ async fn a_peer_that_vanishes_silently_is_detected() {
 
 #[tokio::test]
 async fn a_peer_that_takes_nothing_is_found_out() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = Options { silence_max: Duration::from_millis(200), ..options() };
-    let mut a = Member::start(listen().await, &identity(1), &[(2, b.local_addr().unwrap())], options);
+    let (mut a, b) = Member::dialling(options).await;
     let _reads_nothing = Speaker::answer(&b, &identity(2), 1).await;
     let large = Frame { head: crate::member::bytes(1 << 20, 0), ..Frame::default() };
     for _ in 0..60 {
@@ -143,9 +136,8 @@ async fn a_new_connection_silences_the_old_one() {
 /// What it carried is asked for again. The entries have a connection of their own, which stays.
 #[tokio::test]
 async fn a_lost_bulk_connection_disturbs_no_other_lane() {
-    let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let me = identity(2);
-    let mut a = Member::start(listen().await, &identity(1), &[(2, b.local_addr().unwrap())], options());
+    let (mut a, b) = Member::dialling(options()).await;
     let mut consensus = Speaker::answer(&b, &me, 1).await;
     a.until(&Arrival::Connected(NodeId(2))).await;
     a.send(2, Lane::Bulk, &frame(b"chunk"));

@@ -97,8 +97,7 @@ async fn a_proof_cannot_be_sent_back_or_played_again() {
     let mut nonces = Vec::new();
     for _ in 0..2 {
         // It repeats the hello of the other side with few changes, and guesses the proof.
-        let mut speaker = Speaker::dial(a.tcp.local_addr()).await;
-        speaker.say(&Wire::hello(&promising(&me, [7; 32])).bytes()).await;
+        let mut speaker = Speaker::call(a.tcp.local_addr(), &promising(&me, [7; 32])).await;
         let answer = speaker.hear().await.unwrap();
         assert_eq!(answer.kind, HELLO);
         nonces.push(answer.head[answer.head.len() - 32..].to_vec());
@@ -116,8 +115,7 @@ async fn a_caller_without_proof_disturbs_nobody() {
     let [mut a, mut b] = pair([SAME, SAME].map(|words| Some(secret(words)))).await;
     a.talk(&mut b).await;
     // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.
-    let mut rogue = Speaker::dial(a.tcp.local_addr()).await;
-    rogue.say(&Wire::hello(&promising(&identity(2), [7; 32])).bytes()).await;
+    let mut rogue = Speaker::call(a.tcp.local_addr(), &promising(&identity(2), [7; 32])).await;
     assert_eq!(rogue.hear().await.unwrap().kind, HELLO);
     b.send(1, consensus_api::Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));

@@ -84,10 +84,16 @@ impl Speaker {
         Self { stream: TcpStream::connect(address).await.unwrap() }
     }
 
+    /// Dials and says this hello.
+    pub(crate) async fn call(address: SocketAddr, hello: &[u8]) -> Self {
+        let mut speaker = Self::dial(address).await;
+        speaker.say(&Wire::hello(hello).bytes()).await;
+        speaker
+    }
+
     /// Dials and completes the handshake.
     pub(crate) async fn greet(address: SocketAddr, me: &Identity, to: u64) -> Self {
-        let mut speaker = Self::dial(address).await;
-        speaker.say(&Wire::hello(&hello([1, 1], me, to)).bytes()).await;
+        let mut speaker = Self::call(address, &hello([1, 1], me, to)).await;
         assert_eq!(speaker.hear().await.unwrap().kind, HELLO);
         speaker
     }

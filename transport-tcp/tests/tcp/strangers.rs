@@ -195,8 +195,7 @@ async fn silent_connections_keep_no_peer_out() {
     for _ in 0..40 {
         crowd.push(Speaker::dial(a.tcp.local_addr()).await);
     }
-    let mut newcomer = Speaker::dial(a.tcp.local_addr()).await;
-    newcomer.say(&Wire::hello(&hello([1, 1], &identity(2), 1)).bytes()).await;
+    let mut newcomer = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
     assert_eq!(newcomer.hear().await.unwrap().kind, HELLO);
     for silent in &mut crowd[..36] {
         silent.is_hung_up().await;
