@@ -77,10 +77,58 @@ impl<E: Clone> Entries<E> {
     }
 }
 
-/// Starts three nodes, writes at the one that leads, and stops them. Their types are those of the module that says this; so is
-/// how it hands over many commands.
+/// The log of a node, the nodes' network, and the cluster: it starts three nodes, writes at the one that leads, and stops them.
+/// Their types are those of the module that says this; so is how it hands over many commands.
 macro_rules! cluster_of_openraft {
     ($write_many:item) => {
+        struct Kept {
+            vote: Option<Vote>,
+            purged: Option<LogId>,
+            entries: Entries<Entry>,
+        }
+
+        /// The log of one node.
+        #[derive(Clone)]
+        struct Log(Arc<Mutex<Kept>>);
+
+        impl Log {
+            fn new(entries_max: usize) -> Self {
+                let entries = Entries::new(entries_max);
+                Self(Arc::new(Mutex::new(Kept { vote: None, purged: None, entries })))
+            }
+
+            fn with<T>(&self, what: impl FnOnce(&mut Kept) -> T) -> T {
+                what(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+            }
+        }
+
+        /// All nodes, by id; filled in once all are started.
+        type Directory = Arc<OnceLock<BTreeMap<u64, Node>>>;
+
+        /// Makes [`Link`]s.
+        struct Calls(Directory);
+
+        /// Calls the other node as a function.
+        struct Link {
+            target: u64,
+            nodes: Directory,
+        }
+
+        impl RaftNetworkFactory<Types> for Calls {
+            type Network = Link;
+
+            async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
+                Link { target, nodes: self.0.clone() }
+            }
+        }
+
+        /// Three nodes, and the handle of the one that leads.
+        #[derive(Clone)]
+        pub struct Nodes {
+            all: Arc<BTreeMap<u64, Node>>,
+            leader: Node,
+        }
+
         impl Cluster for Nodes {
             async fn start(log_entries_max: usize) -> Result<Self, Failure> {
                 let config = Config {

@@ -17,9 +17,9 @@ use openraft09::raft::{
 };
 use openraft09::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine};
 use openraft09::{
-    BasicNode, Config, Entry, EntryPayload, LogId, OptionalSend, Raft, RaftLogReader, RaftNetwork,
-    RaftNetworkFactory, RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy, StorageError,
-    StorageIOError, StoredMembership, Vote,
+    BasicNode, Config, EntryPayload, OptionalSend, Raft, RaftLogReader, RaftNetwork, RaftNetworkFactory,
+    RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy, StorageError, StorageIOError,
+    StoredMembership,
 };
 
 use super::openraft::{Command, Entries, cluster_of_openraft};
@@ -35,34 +35,17 @@ openraft09::declare_raft_types!(
         SnapshotData = Cursor<Vec<u8>>,
 );
 
+type Entry = openraft09::Entry<Types>;
+type LogId = openraft09::LogId<u64>;
+type Vote = openraft09::Vote<u64>;
+type Node = Raft<Types>;
 type Io<T> = Result<T, StorageError<u64>>;
-
-struct Kept {
-    vote: Option<Vote<u64>>,
-    purged: Option<LogId<u64>>,
-    entries: Entries<Entry<Types>>,
-}
-
-/// The log of one node.
-#[derive(Clone)]
-struct Log(Arc<Mutex<Kept>>);
-
-impl Log {
-    fn new(entries_max: usize) -> Self {
-        let entries = Entries::new(entries_max);
-        Self(Arc::new(Mutex::new(Kept { vote: None, purged: None, entries })))
-    }
-
-    fn with<T>(&self, what: impl FnOnce(&mut Kept) -> T) -> T {
-        what(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Io<Vec<Entry<Types>>> {
+    ) -> Io<Vec<Entry>> {
         self.with(|log| log.entries.read(range))
             .ok_or_else(|| StorageIOError::read_logs(&std::io::Error::other(FORGOTTEN)).into())
     }
@@ -82,18 +65,18 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Io<()> {
+    async fn save_vote(&mut self, vote: &Vote) -> Io<()> {
         self.with(|log| log.vote = Some(*vote));
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Io<Option<Vote<u64>>> {
+    async fn read_vote(&mut self) -> Io<Option<Vote>> {
         Ok(self.with(|log| log.vote))
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Io<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         self.with(|log| log.entries.append(entries));
@@ -101,12 +84,12 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Io<()> {
+    async fn truncate(&mut self, from: LogId) -> Io<()> {
         self.with(|log| log.entries.truncate(from.index));
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId<u64>) -> Io<()> {
+    async fn purge(&mut self, upto: LogId) -> Io<()> {
         self.with(|log| {
             log.entries.purge(upto.index);
             log.purged = Some(upto);
@@ -119,7 +102,7 @@ impl RaftLogStorage<Types> for Log {
 #[derive(Clone, Default)]
 struct Sink {
     count: u64,
-    applied: Option<LogId<u64>>,
+    applied: Option<LogId>,
     membership: StoredMembership<u64, BasicNode>,
 }
 
@@ -136,13 +119,13 @@ impl RaftSnapshotBuilder<Types> for Sink {
 impl RaftStateMachine<Types> for Sink {
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Io<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
+    async fn applied_state(&mut self) -> Io<(Option<LogId>, StoredMembership<u64, BasicNode>)> {
         Ok((self.applied, self.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Io<Vec<()>>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut answers = Vec::new();
@@ -179,36 +162,16 @@ impl RaftStateMachine<Types> for Sink {
     }
 }
 
-/// All nodes, by id; filled in once all are started.
-type Directory = Arc<OnceLock<BTreeMap<u64, Raft<Types>>>>;
-
-/// Makes [`Link`]s.
-struct Calls(Directory);
-
-/// Calls the other node as a function.
-struct Link {
-    target: u64,
-    nodes: Directory,
-}
-
 type Rpc<T, E> = Result<T, RPCError<u64, BasicNode, E>>;
 
 impl Link {
-    fn node<E: std::error::Error>(&self) -> Rpc<&Raft<Types>, E> {
+    fn node<E: std::error::Error>(&self) -> Rpc<&Node, E> {
         let not_yet = || RPCError::Unreachable(Unreachable::new(&std::io::Error::other("not started yet")));
         self.nodes.get().and_then(|nodes| nodes.get(&self.target)).ok_or_else(not_yet)
     }
 
     fn remote<E: std::error::Error>(&self, error: E) -> RPCError<u64, BasicNode, E> {
         RPCError::RemoteError(RemoteError::new(self.target, error))
-    }
-}
-
-impl RaftNetworkFactory<Types> for Calls {
-    type Network = Link;
-
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
-        Link { target, nodes: self.0.clone() }
     }
 }
 
@@ -236,13 +199,6 @@ impl RaftNetwork<Types> for Link {
     ) -> Rpc<VoteResponse<u64>, RaftError<u64>> {
         self.node()?.vote(rpc).await.map_err(|error| self.remote(error))
     }
-}
-
-/// Three nodes, and the handle of the one that leads.
-#[derive(Clone)]
-pub struct Nodes {
-    all: Arc<BTreeMap<u64, Raft<Types>>>,
-    leader: Raft<Types>,
 }
 
 cluster_of_openraft! {

@@ -36,39 +36,20 @@ openraft10::declare_raft_types!(
         Node = BasicNode,
 );
 
+type Entry = EntryOf<Types>;
 type LogId = LogIdOf<Types>;
+type Vote = VoteOf<Types>;
 type Node = Raft<Types, Sink>;
-
-struct Kept {
-    vote: Option<VoteOf<Types>>,
-    purged: Option<LogId>,
-    entries: Entries<EntryOf<Types>>,
-}
-
-/// The log of one node.
-#[derive(Clone)]
-struct Log(Arc<Mutex<Kept>>);
-
-impl Log {
-    fn new(entries_max: usize) -> Self {
-        let entries = Entries::new(entries_max);
-        Self(Arc::new(Mutex::new(Kept { vote: None, purged: None, entries })))
-    }
-
-    fn with<T>(&self, what: impl FnOnce(&mut Kept) -> T) -> T {
-        what(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> io::Result<Vec<EntryOf<Types>>> {
+    ) -> io::Result<Vec<Entry>> {
         self.with(|log| log.entries.read(range)).ok_or_else(|| io::Error::other(FORGOTTEN))
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.with(|log| log.vote))
     }
 }
@@ -87,14 +68,14 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.with(|log| log.vote = Some(*vote));
         Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         self.with(|log| log.entries.append(entries));
@@ -177,18 +158,6 @@ impl RaftStateMachine<Types> for Sink {
     }
 }
 
-/// All nodes, by id; filled in once all are started.
-type Directory = Arc<OnceLock<BTreeMap<u64, Node>>>;
-
-/// Makes [`Link`]s.
-struct Calls(Directory);
-
-/// Calls the other node as a function.
-struct Link {
-    target: u64,
-    nodes: Directory,
-}
-
 type Rpc<T> = Result<T, RPCError<Types>>;
 
 fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
@@ -199,14 +168,6 @@ impl Link {
     fn node(&self) -> Rpc<&Node> {
         let not_yet = || unreachable(&io::Error::other("not started yet"));
         self.nodes.get().and_then(|nodes| nodes.get(&self.target)).ok_or_else(not_yet)
-    }
-}
-
-impl RaftNetworkFactory<Types> for Calls {
-    type Network = Link;
-
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
-        Link { target, nodes: self.0.clone() }
     }
 }
 
@@ -242,20 +203,13 @@ impl RaftNetworkV2<Types> for Link {
 
     async fn full_snapshot(
         &mut self,
-        _vote: VoteOf<Types>,
+        _vote: Vote,
         _snapshot: SnapshotOf<Types, ()>,
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         Err(StreamingError::Unreachable(Unreachable::new(&no_snapshots())))
     }
-}
-
-/// Three nodes, and the handle of the one that leads.
-#[derive(Clone)]
-pub struct Nodes {
-    all: Arc<BTreeMap<u64, Node>>,
-    leader: Node,
 }
 
 cluster_of_openraft! {
