@@ -1,6 +1,9 @@
 //! Tables in Markdown.
 
+use std::time::Duration;
+
 use benches::Failure;
+use benches::clusters::{Cluster, PAYLOAD_BYTES};
 use benches::load::Outcome;
 use benches::median::median;
 
@@ -35,6 +38,31 @@ pub(crate) async fn median_of(
         p99_ms: middle(|it| it.p99_ms),
         p999_ms: middle(|it| it.p999_ms),
     })
+}
+
+/// Prints a row for each number of clients: the medians of the clusters' writes per second, and of a ratio of these within a round.
+/// In every round each cluster is measured once, another one first each time. Stops the clusters.
+pub(crate) async fn compare(
+    clusters: Vec<Cluster>,
+    clients: &[usize],
+    (rounds, time): (usize, Duration),
+    ratio: impl Fn(&[f64]) -> f64,
+) -> Result<(), Failure> {
+    for &clients in clients {
+        let mut rates = vec![vec![0.0; clusters.len()]; rounds];
+        for (round, rates) in rates.iter_mut().enumerate() {
+            for at in (0..clusters.len()).map(|turn| (round + turn) % clusters.len()) {
+                rates[at] = clusters[at].writes(clients, 1, PAYLOAD_BYTES, time).await?.per_second;
+            }
+        }
+        let middle = |of: &dyn Fn(&[f64]) -> f64| median(&rates.iter().map(|it| of(it)).collect::<Vec<_>>());
+        let cells: Vec<_> = (0..clusters.len()).map(|at| format!("{:.0}", middle(&|it| it[at]))).collect();
+        println!("| {clients} | {} | {:.2} |", cells.join(" | "), middle(&ratio));
+    }
+    for cluster in clusters {
+        cluster.stop().await;
+    }
+    Ok(())
 }
 
 /// Begins a table.

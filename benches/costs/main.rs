@@ -30,13 +30,11 @@ struct Options {
 
 const BATCH: usize = 64;
 
-fn main() -> Result<(), Failure> {
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Failure> {
     let time = Duration::try_from_secs_f64(Options::parse().seconds)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        allocations(time).await?;
-        system_calls(time).await
-    })
+    allocations(time).await?;
+    system_calls(time).await
 }
 
 /// 64 commands that come together in each of both ways.

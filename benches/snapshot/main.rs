@@ -13,39 +13,30 @@
 //! With `--backup` the leader is [backed up](backup) instead.
 
 mod backup;
-#[allow(dead_code, unreachable_pub, reason = "the store is all of it; what serves it is not")]
-#[path = "../../examples/kv/command.rs"]
-mod command;
 mod courier;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/expiry.rs"]
-mod expiry;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/glob.rs"]
-mod glob;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/integer.rs"]
-mod integer;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/keyspace.rs"]
-mod keyspace;
+#[allow(dead_code, unused_imports, unreachable_pub, reason = "the store is all of it; what serves it is not")]
+#[path = "../../examples/kv"]
+mod kv {
+    pub(crate) mod command;
+    pub(crate) mod expiry;
+    pub(crate) mod glob;
+    pub(crate) mod integer;
+    pub(crate) mod keyspace;
+    pub(crate) mod snapshot;
+    pub(crate) mod store;
+}
 mod load;
 mod member;
 #[path = "../../extensions/cli/src/paced.rs"]
 mod paced;
 mod process;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/snapshot.rs"]
-mod snapshot;
 mod state;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "as above")]
-#[path = "../../examples/kv/store.rs"]
-mod store;
 mod trial;
 
 use benches::Failure;
 use benches::median::median;
 use benches::process::number;
+use kv::{command, expiry, glob, integer, keyspace, snapshot, store};
 use state::State;
 use trial::{Cluster, Transfer};
 

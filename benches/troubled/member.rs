@@ -40,29 +40,27 @@ impl Member {
 }
 
 /// The process itself: `ID FOLDER ID=ADDRESS...`.
-pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let [id, folder, ref peers @ ..] = words[..] else { return Err("too few arguments".into()) };
     let (id, peers): (u64, _) = (id.parse()?, process::peers(peers)?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
-        let node: Node<Sink> = Node::builder("troubled", id, members, Sink::default())
-            .storage(FileLog::open(folder)?)
-            .transport(Tcp::bind(id, peers).await?)
-            .start()?;
-        let mut orders = process::orders();
-        while let Some(line) = orders.recv().await {
-            let words: Vec<&str> = line.split(' ').collect();
-            if let ["load", clients, seconds] = words[..] {
-                process::answer(load(&node, clients.parse()?, seconds.parse()?).await?);
-            } else {
-                let leader = leader(&node).await;
-                process::answer(format!("{leader} {}", node.status().generation));
-            }
+    let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
+    let node: Node<Sink> = Node::builder("troubled", id, members, Sink::default())
+        .storage(FileLog::open(folder)?)
+        .transport(Tcp::bind(id, peers).await?)
+        .start()?;
+    let mut orders = process::orders();
+    while let Some(line) = orders.recv().await {
+        let words: Vec<&str> = line.split(' ').collect();
+        if let ["load", clients, seconds] = words[..] {
+            process::answer(load(&node, clients.parse()?, seconds.parse()?).await?);
+        } else {
+            let leader = leader(&node).await;
+            process::answer(format!("{leader} {}", node.status().generation));
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 async fn leader(node: &Node<Sink>) -> NodeId {
