@@ -10,10 +10,7 @@ use super::*;
 use crate::fixtures::voters;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Sum(u64, Vec<LogTime2>);
-
-#[derive(Clone, Serialize, Deserialize)]
-struct LogTime2(u64);
+struct Sum(u64, Vec<u64>);
 
 impl StateMachine for Sum {
     type Command = u64;
@@ -22,7 +19,7 @@ impl StateMachine for Sum {
     fn apply(&mut self, at: ApplyContext, add: u64) -> u64 {
         assert!(add != 13, "unlucky");
         self.0 += add;
-        self.1.push(LogTime2(at.time.0));
+        self.1.push(at.time.0);
         self.0
     }
 
@@ -32,9 +29,7 @@ impl StateMachine for Sum {
 fn entry(index: u64, time: u64, commands: &[u64]) -> Entry {
     let mut body = BytesMut::new();
     for command in commands {
-        let mut bytes = BytesMut::new();
-        command.encode(&mut bytes).unwrap();
-        Commands::push(&mut body, &bytes).unwrap();
+        Commands::push(&mut body, &command.into_bytes().unwrap()).unwrap();
     }
     let count = commands.len() as u32;
     let (kind, body) = (EntryKind::Commands, body.freeze());
@@ -68,7 +63,7 @@ fn log_time_is_a_running_maximum_and_survives_a_snapshot() {
     assert_eq!((two.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
     two.apply(&entry(3, 10, &[4]), |reply| answers.push(reply)).unwrap();
     assert_eq!(answers, [1, 3, 6, 10].map(Reply::Answer));
-    assert!(two.machine().1.iter().all(|time| time.0 == 50));
+    assert!(two.machine().1.iter().all(|time| *time == 50));
 }
 
 #[test]
@@ -104,9 +99,7 @@ fn an_entry_that_does_not_follow_is_refused_and_changes_nothing() {
 fn in_session(index: u64, time: u64, commands: &[(SessionOp, u64)]) -> Entry {
     let mut body = BytesMut::new();
     for (op, command) in commands {
-        let mut bytes = BytesMut::new();
-        command.encode(&mut bytes).unwrap();
-        Commands::push_in_session(&mut body, op, &bytes).unwrap();
+        Commands::push_in_session(&mut body, op, &command.into_bytes().unwrap()).unwrap();
     }
     let (kind, count) = (EntryKind::Sessions, commands.len() as u32);
     let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(time), body.freeze());
@@ -264,13 +257,8 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
     }
     assert_eq!(answers, [7, 15].map(Reply::Answer));
     assert_eq!(applier.machine().batches, [2], "one batch per entry");
-    let opened = {
-        let mut replies = Vec::new();
-        let open = in_session(4, 0, &[(SessionOp::Open { idle_max_ms: 9 }, 0)]);
-        applier.apply(&open, |reply| replies.push(reply)).unwrap();
-        replies.pop()
-    };
-    assert!(matches!(opened, Some(Reply::Session(Err(Error::Refused { .. })))), "{opened:?}");
+    let opened = replies(&mut applier, &in_session(4, 0, &[(SessionOp::Open { idle_max_ms: 9 }, 0)]));
+    assert!(matches!(opened[..], [Err(Error::Refused { .. })]), "{opened:?}");
 }
 
 #[test]

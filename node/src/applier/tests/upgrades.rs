@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::*;
 use super::written;
-use crate::fixtures::voters;
+use crate::fixtures::{entry, voters};
 
 /// Adds up; from version 1 on twice as much.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -43,18 +43,16 @@ fn applier(runs: u32) -> Applier<Counter> {
     Applier::new(Counter { runs, ..Counter::default() }, voters(&[1]))
 }
 
-fn entry(index: u64, kind: EntryKind, body: Bytes) -> Entry {
-    let mut entry = Entry::new(kind, 1, ProposalId::default(), LogTime::ZERO, body);
-    entry.index = Index(index);
-    entry
-}
-
 fn adding(index: u64, add: u8) -> Entry {
-    entry(index, EntryKind::Commands, vec![1, 0, 0, 0, add].into())
+    entry(index, vec![1, 0, 0, 0, add])
 }
 
 fn agreeing(index: u64, machine: u32) -> Entry {
-    entry(index, EntryKind::Sessions, ClusterVersion::with_machine(machine).agreement())
+    let body = ClusterVersion::with_machine(machine).agreement();
+    Entry {
+        index: Index(index),
+        ..Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body)
+    }
 }
 
 #[test]
@@ -89,9 +87,7 @@ fn a_member_that_is_too_old_is_refused_before_anything_that_it_cannot_read() {
 #[derive(Default)]
 struct Careless(Vec<u8>);
 
-struct Written(Vec<u8>);
-
-impl Snapshot for Written {
+impl Snapshot for Careless {
     fn write_to(self, out: &mut dyn Write) -> std::io::Result<()> {
         out.write_all(&self.0)
     }
@@ -100,15 +96,15 @@ impl Snapshot for Written {
 impl StateMachine for Careless {
     type Command = u64;
     type Response = u64;
-    type Snapshot = Written;
+    type Snapshot = Self;
 
     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
         self.0.extend(vec![add as u8; 100_000]);
         add
     }
 
-    fn snapshot(&self) -> Written {
-        Written(self.0.clone())
+    fn snapshot(&self) -> Self {
+        Self(self.0.clone())
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
