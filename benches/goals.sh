@@ -35,7 +35,7 @@ if [ $measures = yes ]; then
     measure openraft cargo run -q --release -- cluster --seconds 0.4 --rounds 5
     measure shape cargo run -q --release -- cluster --like-openraft --seconds 0.4 --rounds 3
     measure engines cargo run -q --release -- engines --seconds 0.2 --rounds 7
-    measure etcd ./etcd.sh --rounds 3 --seconds 2
+    measure etcd ./etcd.sh --rounds 11 --seconds 0.5
     cd ..
 fi
 

@@ -30,9 +30,10 @@ macro_rules! each {
             })+
         }
     };
-    ($name:ident, $engine:ty, $($test:ident),+ $(,)?) => {
+    ($name:ident, $engine:ty, $($(#[$attribute:meta])* $test:ident),+ $(,)?) => {
         mod $name {
             $(#[test]
+            $(#[$attribute])*
             fn $test() {
                 super::$test::<$engine>();
             })+

@@ -17,6 +17,7 @@ fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn recording_changes_nothing_of_a_run() {
     for seed in 0..4 {
         let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };

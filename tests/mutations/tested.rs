@@ -37,7 +37,8 @@ pub(crate) fn suites(crate_name: &str) -> &'static [(&'static str, &'static [&'s
 /// How many tests of the suite fail with this bug on; `None` when they do not end.
 pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     let mut command = Command::new(env!("CARGO"));
-    command.args(["test", "--no-fail-fast"]).args(suite);
+    command.args(["--config", ".cargo/optimised.toml", "test", "--no-fail-fast"]).args(suite);
+    command.args(["--", "--include-ignored"]).current_dir(tests::root());
     command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // theirs is a range
     command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped());
     if let Some(name) = mutation {

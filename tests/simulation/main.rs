@@ -135,9 +135,9 @@ fn on_a_healthy_cluster_no_outcome_is_unknown<E: Engine>() {
 }
 
 tests::on_every_engine! { tests::each:
-    sample,
-    same_seed_same_run,
-    snapshots_reach_those_who_were_away,
-    damage_after_an_orderly_end_is_refused,
-    on_a_healthy_cluster_no_outcome_is_unknown,
+    #[ignore = "takes long"] sample,
+    #[ignore = "takes long"] same_seed_same_run,
+    #[ignore = "takes long"] snapshots_reach_those_who_were_away,
+    #[ignore = "takes long"] damage_after_an_orderly_end_is_refused,
+    #[ignore = "takes long"] on_a_healthy_cluster_no_outcome_is_unknown,
 }

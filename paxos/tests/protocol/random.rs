@@ -13,6 +13,7 @@ fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
     keep_every_law::<MultiPaxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
@@ -25,6 +26,7 @@ fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn random_schedules_keep_every_law_of_paxos_and_converge_once_healed() {
     keep_every_law::<Paxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);

@@ -186,6 +186,7 @@ fn what_is_proposed_is_not_forgotten_by_its_proposer() {
 
 /// Keepers that hold much, of which nothing is long: it comes in messages that every transport takes.
 #[test]
+#[ignore = "takes long"]
 fn what_is_supplied_comes_in_short_messages() {
     let mut cluster = Cluster::new(3, 1);
     for number in 0..9000_u64 {

@@ -24,6 +24,7 @@ fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn random_schedules_keep_registers_linearizable() {
     let (mut done, mut unknown, mut resolved, mut wiped) = (0, 0, 0, 0);
     for seed in 0..400 {

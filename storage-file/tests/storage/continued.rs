@@ -19,6 +19,7 @@ fn fat(seed: u64) -> SimulatedDisk {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn starts_do_not_add_up_to_files_there_either() {
     let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
     let disk = fat(1);
@@ -39,6 +40,7 @@ fn starts_do_not_add_up_to_files_there_either() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
     let mut continued = 0;
     for seed in 0..3 {
@@ -79,6 +81,7 @@ fn continued() -> (SimulatedDisk, Vec<Batch>) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn damage_to_a_continued_segment_is_refused_or_reported() {
     let (disk, batches) = continued();
     let bytes = disk.bytes(segment(2)).unwrap();

@@ -59,6 +59,7 @@ pub(crate) fn live_with(
 }
 
 #[test]
+#[ignore = "takes long"]
 fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_was_acknowledged() {
     for seed in 0..6 {
         let batches = batches(seed, 60);
@@ -84,6 +85,7 @@ fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_wa
 /// A killed process leaves bytes and names that are readable but not on disk. What a start concludes from them must not
 /// vanish afterwards.
 #[test]
+#[ignore = "takes long"]
 fn whatever_operation_the_process_is_killed_at_what_the_next_one_believes_outlives_the_power() {
     for seed in 0..4 {
         let batches = batches(seed + 100, 40);

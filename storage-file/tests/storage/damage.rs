@@ -63,6 +63,7 @@ fn places(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_flipped_bit_at_any_byte_is_refused_or_harmless() {
     let (disk, batches) = written();
     let mut refused = 0;
@@ -80,6 +81,7 @@ fn a_flipped_bit_at_any_byte_is_refused_or_harmless() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_file_cut_at_any_byte_is_refused_or_lost_nothing() {
     let (disk, batches) = written();
     let mut refused = 0;

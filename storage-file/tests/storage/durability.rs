@@ -56,6 +56,7 @@ fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share
 }
 
 #[test]
+#[ignore = "takes long"]
 fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
     let options = FileLogOptions { segment_bytes: 64 << 20, ..INLINE };
     let (disk, mut log) = new_log(9, options);
@@ -117,6 +118,7 @@ fn skipping_a_sync_is_noticed() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
     let batches = batches(6, 40);
     let mut poisoned = 0;

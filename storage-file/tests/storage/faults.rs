@@ -67,6 +67,7 @@ fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) ->
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_failed_write_sync_or_name_at_any_place_loses_nothing_that_was_acknowledged() {
     for power_fails in [false, true] {
         for (operation, failure, least) in [

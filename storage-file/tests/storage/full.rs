@@ -56,6 +56,7 @@ fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
 /// It is reported while there is still a segment to write to, so a node that stops proposing is never stuck. Long segments are filled by
 /// pieces, along with the log: there the next one is half filled.
 #[test]
+#[ignore = "takes long"]
 fn a_full_disk_is_reported_early_enough_for_votes_and_compactions() {
     [1, 1024].into_iter().for_each(full_disk_is_reported_early_enough);
 }
@@ -148,6 +149,7 @@ fn real_threads_resume_by_themselves() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix() {
     let batches: Vec<Batch> = (1..=60).map(one_entry).collect();
     let mut waited = 0;

@@ -2,7 +2,7 @@
 //! every run is the same. Any build does, no other compiler is needed.
 //!
 //! A short run is part of the tests. A long one: `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-storage-file --test storage fuzz
-//! -- --nocapture`. A failure prints the number of the run: with `QUORATE_FUZZ_FROM=<number>` the next begins there.
+//! -- --include-ignored --nocapture`. A failure prints the number of the run: with `QUORATE_FUZZ_FROM=<number>` the next begins there.
 //! `QUORATE_WRITE_CORPUS=1` rewrites the corpus.
 
 use std::collections::BTreeMap;
@@ -264,6 +264,7 @@ fn the_corpus_is_read_as_it_was_meant() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn no_mutation_of_the_corpus_does_harm() {
     let corpus = corpus();
     let disks: Vec<_> = corpus.iter().map(|(_, files)| disk_with(files)).collect();

@@ -152,16 +152,19 @@ fn flip_bits(files: Files) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_bit_flipped_at_any_byte() {
     flip_bits(Files::New);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_bit_flipped_at_any_byte_of_files_used_before() {
     flip_bits(Files::Used);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_file_cut_at_any_byte() {
     for files in [Files::New, Files::Used] {
         let marked = run(files, true, 1, Vec::truncate);

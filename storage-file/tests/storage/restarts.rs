@@ -13,6 +13,7 @@ use crate::harness::*;
 
 /// As a member in a crash loop, or one that is restarted each night.
 #[test]
+#[ignore = "takes long"]
 fn starts_do_not_add_up_to_files() {
     let options = FileLogOptions { segment_bytes: 128 << 10, ..INLINE };
     let disk = SimulatedDisk::new(31);

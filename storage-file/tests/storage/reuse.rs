@@ -1,7 +1,7 @@
 //! Files that are used again: a log that is compacted all the time writes over its own past, while the power fails again and again. No
 //! bytes of an earlier use are read as part of the log.
 //!
-//! A longer run: `QUORATE_REUSE_SEEDS=100 cargo test -p quorate-storage-file --test storage reuse`.
+//! A longer run: `QUORATE_REUSE_SEEDS=100 cargo test --release -p quorate-storage-file --test storage reuse -- --include-ignored`.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -87,11 +87,13 @@ fn power_fails_everywhere(with_errors: bool, step: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn whatever_operation_the_power_fails_at_nothing_of_an_earlier_use_of_a_file_comes_back() {
     power_fails_everywhere(false, 5);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn neither_does_it_where_an_operation_fails_before_the_power_does() {
     power_fails_everywhere(true, 5);
 }
@@ -99,6 +101,7 @@ fn neither_does_it_where_an_operation_fails_before_the_power_does() {
 /// A removal whose folder could not be synced may be undone by the next failure of the power. So the file may still be a
 /// segment, and must not be written over; nor may the next one go before it is certain that the first is gone.
 #[test]
+#[ignore = "takes long"]
 fn a_file_whose_removal_may_be_undone_is_not_written_over() {
     let mut batches: Vec<Batch> = (1..80).map(|index| put([entry(index, 1, 500)])).collect();
     (41..80).step_by(10).for_each(|index| batches[index - 1].push(compact(index as u64 - 10, 1)));

@@ -101,6 +101,7 @@ impl Transport for Meddled {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn each_is_reported_by_its_promise() {
     let flaws = [
         (Flaw::Alters, "Transport promise 1 (Nothing invented)"),

@@ -115,6 +115,7 @@ fn a_change_is_not_in_force_before_its_slot() {
 /// moment of it. Whichever member leads next, and whichever voters decide: chosen values stay, and the cluster
 /// continues.
 #[test]
+#[ignore = "takes long"]
 fn two_of_three_are_replaced_and_the_leader_dies_at_any_moment() {
     for window in [1, 3, 10] {
         for moment in 0..40 {

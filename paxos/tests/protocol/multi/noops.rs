@@ -67,6 +67,7 @@ fn a_hole_takes_one_message_for_each_member() {
 /// A hundred thousand slots take seven messages of 69 bytes, each no more for its acceptor to write than a frame of entries;
 /// as entries they took as many messages, and 7.2 MB.
 #[test]
+#[ignore = "takes long"]
 fn a_message_speaks_of_no_more_slots_than_a_frame_holds_entries() {
     let (mut cluster, _) = left_in(100_000, [100_000]);
     cluster.campaign(1);

@@ -8,6 +8,7 @@ use super::Cluster;
 /// Constrained: all reach one hub only, and it lacks what the others hold. The old leader is gone; or the hub still hears it, and
 /// waits until that one notices that it has no quorum.
 #[test]
+#[ignore = "takes long"]
 fn a_hub_that_lacks_the_newest_entries_comes_to_lead() {
     for (count, is_gone) in [(3, true), (5, true), (5, false)] {
         for mut cluster in Cluster::many(count) {

@@ -34,6 +34,7 @@ fn turns_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
 /// If the loser waits longer, the winner wins for ever: of two members on disks that take 5 ms, one had nothing chosen in a second. The
 /// engine does not know how long a write takes.
 #[test]
+#[ignore = "takes long"]
 fn each_has_its_turn() {
     for (members, hops) in [(2, 3), (3, 3), (2, 50), (3, 50), (5, 50)] {
         let turns = turns_within_a_second(members, hops);
