@@ -42,6 +42,8 @@ done
 redis-server --port 26400 --bind 127.0.0.1 --save '' --appendonly no --dir "$data" >"$data/redis.log" 2>&1 &
 started+=($!)
 sleep 5
+# A new log fills its first files with zeros while it writes. The ceiling's files are filled beforehand, so kv is measured once it reuses its own.
+[ "$profile" = dev ] || redis-benchmark -p 26401 -t set -d 256 -P 16 -n 1000000 -q >/dev/null 2>&1
 echo "etcd: $(etcd --version | head -1); machine: $(nproc) cores, $(uname -r)"
 "$target/$built/served" --etcd 127.0.0.1:23791,127.0.0.1:23792,127.0.0.1:23793 \
     --kv 127.0.0.1:26401,127.0.0.1:26402,127.0.0.1:26403 --alone 127.0.0.1:26400 "$@"
