@@ -121,6 +121,11 @@ impl Cluster {
 pub(crate) async fn a_follower_a_little_behind_gets_no_snapshot<E: Engine>() {
     let cluster = Cluster::keeping::<E>(256 << 10);
     cluster.node(1).propose(1).await.unwrap();
+    // The first snapshot, of the given state, keeps no log. So all have what it holds before one falls behind.
+    for id in 1..=3 {
+        assert_eq!(cluster.node(id).read(|heavy| heavy.count).await, Ok(1));
+        cluster.node(id).take_snapshot().await.unwrap();
+    }
     let leads = |id: u64| cluster.node(id).status().leader == Some(NodeId(id));
     let behind = (1..=3).find(|id| !leads(*id)).unwrap_or(3); // without a leader each leads itself
     let writer = cluster.node(behind % 3 + 1);
