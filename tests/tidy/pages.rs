@@ -9,6 +9,7 @@ use crate::tree::{Source, files, packages, page};
 const FRONT_PAGE_LINES_MIN: usize = 15;
 
 const ARCHITECTURE_LINES_MAX: usize = 130;
+const PERFORMANCE_LINES_MAX: usize = 130;
 const README_LINES_MAX: usize = 110;
 
 /// The smallest program, as a whole file.
@@ -130,6 +131,7 @@ fn every_page_of_docs_is_linked_and_the_two_maps_stay_short() {
     for (map, lines_max) in maps.iter().zip([README_LINES_MAX, ARCHITECTURE_LINES_MAX]) {
         assert!(map.lines().count() <= lines_max, "this is to be read at one sitting: {map}");
     }
+    assert!(page("docs/performance.md").lines().count() <= PERFORMANCE_LINES_MAX, "the newest run alone");
 }
 
 #[test]
