@@ -29,7 +29,7 @@
 //! |---|---|
 //! | [Custom storage](custom_storage), [custom transport](custom_transport), [custom engine](custom_engine) | what each must guarantee, and the test that proves it |
 //! | [Log format](log_format), [wire format](wire_format) | every byte on disk and between processes |
-//! | [Performance](performance), [measurements](measurements), [tuning](tuning) | how fast it is, what limits it, and what makes it faster |
+//! | [Performance](performance), [Measurements](measurements), [Tuning](tuning) | how fast it is, what limits it, and what makes it faster |
 
 /// Declares a module for each page. In the files, the links between pages lead to files. Here they lead to modules, because Markdown uses
 /// the first definition of a link, and these come before the page.
