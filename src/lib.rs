@@ -174,7 +174,7 @@ pub use auto_engine::AutoEngine;
 pub use consensus_api::*;
 #[doc(inline)]
 pub use consensus_api::{
-    ApplyContext, Error, Failure, Index, LogTime, Membership, NodeId, Payload, Queryable, Raw, Role,
+    ApplyContext, Error, Failure, GroupId, Index, LogTime, Membership, NodeId, Payload, Queryable, Raw, Role,
     SerdeSnapshot, SessionId, Snapshot, StartError, StateMachine, StoreId, Timing, snapshot_with_serde,
 };
 
@@ -216,7 +216,7 @@ pub use raft::{Options as RaftOptions, Raft, RaftConfig};
 #[cfg(feature = "paxos")]
 pub use registers::{self, RegistersConfig};
 #[cfg(feature = "file")]
-pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileSnapshots, RecoveryMode};
+pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileLogs, FileSnapshots, RecoveryMode};
 #[cfg(all(feature = "tcp", not(feature = "client")))]
 pub use transport_tcp::Secret;
 #[cfg(feature = "tls")]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::{Index, NodeId, SessionId, TransportError};
+use crate::{GroupId, Index, NodeId, SessionId, TransportError};
 
 /// A node did not start. Nothing was written, unless the storage is new.
 #[derive(Clone, Error)]
@@ -77,6 +77,17 @@ impl StartError {
             "it continues a snapshot of entry {marked}, but the newest there is of {newest}; restore the snapshot file, or remove this node and add it again with an empty folder"
         );
         Self::Log { node, problem }
+    }
+
+    /// Names the group whose log an error is about. Group 0 goes without saying.
+    #[must_use]
+    pub fn in_group(self, group: GroupId) -> Self {
+        match self {
+            Self::Log { node, problem } if group != GroupId::ZERO => {
+                Self::Log { node, problem: format!("in group {group}, {problem}") }
+            }
+            other => other,
+        }
     }
 }
 

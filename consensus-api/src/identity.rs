@@ -1,4 +1,4 @@
-//! Identities: nodes, clusters, stores and incarnations, and the [`Identity`] that holds them together.
+//! Identities: nodes, groups, clusters, stores and incarnations, and the [`Identity`] that holds them together.
 
 use std::sync::Arc;
 
@@ -13,6 +13,23 @@ pub struct NodeId(pub u64);
 
 impl From<u64> for NodeId {
     fn from(id: u64) -> Self {
+        Self(id)
+    }
+}
+
+/// One of the consensus groups of a cluster, by number. Each group has its own log, members and leader. A node that runs without a host
+/// is of group [`ZERO`](Self::ZERO).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[doc(alias("shard", "region", "range", "tablet"))]
+pub struct GroupId(pub u32);
+
+impl GroupId {
+    /// The group that every cluster has.
+    pub const ZERO: Self = Self(0);
+}
+
+impl From<u32> for GroupId {
+    fn from(id: u32) -> Self {
         Self(id)
     }
 }

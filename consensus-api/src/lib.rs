@@ -47,6 +47,7 @@
 //! * What engines know of their log: [`TrackedLog`].
 //! * Random timeouts: [`ElectionTimers`], [`Prng`]. The byte form of messages: [`Wire`].
 //! * Writes: [`Batch`], [`Op`], [`LogSummary`], [`SnapshotStorage`].
+//! * Many groups in one process: [`GroupId`], [`GroupStorage`].
 //! * Errors: [`StartError`], [`Error`], [`StorageError`]; an [`OptionError`] before anything starts.
 
 mod address;
@@ -58,6 +59,7 @@ mod error;
 mod event;
 mod form;
 mod former;
+mod group_storage;
 mod handover;
 mod identity;
 mod laws;
@@ -103,8 +105,9 @@ pub use event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Se
 pub use form::{Form, Reads};
 #[allow(deprecated, reason = "former names")]
 pub use former::{Applied, Newcomers, Outline, Succession};
+pub use group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
 pub use handover::Handover;
-pub use identity::{ClusterName, EngineName, Identity, Incarnation, NodeId, StoreId};
+pub use identity::{ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
 pub use laws::Laws;
 pub use log_storage::{LogReader, LogStorage, Recovered, Room};
 pub use log_summary::{LogSummary, Run};

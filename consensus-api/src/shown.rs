@@ -2,7 +2,9 @@
 
 use std::fmt::{Debug, Display, Formatter, Result};
 
-use crate::{ClusterName, EngineName, Generation, Incarnation, Index, LogTime, NodeId, StoreId, Time};
+use crate::{
+    ClusterName, EngineName, Generation, GroupId, Incarnation, Index, LogTime, NodeId, StoreId, Time,
+};
 
 macro_rules! shown {
     ($($how:ident $type:ident($it:ident) $format:literal $($value:expr),+;)+) => {
@@ -18,6 +20,8 @@ macro_rules! shown {
 shown! {
     Display NodeId(node) "{}" node.0;
     Debug NodeId(node) "n{}" node.0;
+    Display GroupId(group) "{}" group.0;
+    Debug GroupId(group) "group-{}" group.0;
     Display ClusterName(name) "{}" name.as_str();
     Debug ClusterName(name) "{:?}" name.as_str();
     Display EngineName(name) "{}" name.0;

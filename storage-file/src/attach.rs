@@ -11,24 +11,35 @@ use crate::spare;
 use crate::validation::{self, Validated};
 use crate::writer::{Found, Resources, Writer};
 
-/// Recovers or creates the log in the folder, and prepares it for writing.
+/// Recovers or creates the log in the folder, and prepares it for writing. What is recovered describes group 0.
 pub(crate) fn attach(
     resources: Resources,
     config: FileLogConfig,
-    identity: &Identity,
+    (identity, takes_groups): (&Identity, bool),
 ) -> Result<(Writer, Recovered), StorageError> {
     let folder = resources.folder.clone();
     let Validated { store, is_substitute, recovery } = validation::validate(&*folder, identity, config)?;
-    let RecoveredLog { outline, extents, segments, spares, last, notes } = recovery;
+    let RecoveredLog { logs, segments, spares, last, notes } = recovery;
+    if logs.is_shared() && !takes_groups {
+        let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
+        let remedy = "open it with `FileLogs`, and start a `Host` on it";
+        return Err(StorageError::Foreign {
+            path: folder.path().to_owned(),
+            field: "a host",
+            found,
+            expected,
+            remedy,
+        });
+    }
     settle(&*folder, &last)?;
     let ready = spares.first().map(|seq| spare::adopt(&*folder, *seq, resources.segment_bytes));
     let ready = ready.transpose()?.flatten();
     remove_leftovers(&*folder, &spares[usize::from(ready.is_some())..])?;
     snapshots::remove_leftovers(&*folder)?;
     snapshots::repeat_identity(&*folder, identity, (store, is_substitute))?;
-    *resources.shared.extents() = extents;
-    let recovered = Recovered { store, outline: outline.clone(), is_substitute, notes };
-    let writer = Writer::start(resources, Found { store, outline, segments, last, spare: ready })?;
+    let recovered = Recovered { store, outline: logs.first.outline.clone(), is_substitute, notes };
+    *resources.shared.logs() = logs;
+    let writer = Writer::start(resources, Found { store, segments, last, spare: ready })?;
     Ok((writer, recovered))
 }
 

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Op};
 
-use crate::operation::{self, Placed, Seed};
+use crate::operation::{self, LogId, LogOp, Placed, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
 /// The unit of [`BatchHeader::file_pages`].
@@ -103,9 +103,17 @@ pub(crate) struct BatchPosition {
     pub(crate) header: BatchHeader,
 }
 
+/// Operations of one log, behind what names it.
+pub(crate) struct Section {
+    pub(crate) log_op: Option<LogOp>,
+    pub(crate) ops: Vec<Op>,
+}
+
 /// The largest size that a batch can take.
-pub(crate) fn encoded_len(ops: &[Op]) -> usize {
-    HEADER_BYTES + ops.iter().map(operation::encoded_len).sum::<usize>()
+pub(crate) fn encoded_len(sections: &[Section]) -> usize {
+    let named = sections.iter().filter(|section| section.log_op.is_some()).count();
+    let ops = sections.iter().flat_map(|section| &section.ops);
+    HEADER_BYTES + named * operation::LOG_OP_BYTES + ops.map(operation::encoded_len).sum::<usize>()
 }
 
 /// The header fields that describe the operations.
@@ -124,6 +132,13 @@ impl Body {
         let further = operation::encode(first, behind, seed, out);
         self.count(&out[at..]);
         1 + further
+    }
+
+    /// Appends an operation about a whole log.
+    pub(crate) fn push_log_op(&mut self, log_op: LogOp, seed: Seed, out: &mut Vec<u8>) {
+        let at = out.len();
+        log_op.encode(seed, out);
+        self.count(&out[at..]);
     }
 
     /// Recomputes the checksums of all operations in a body for a segment with this seed.
@@ -146,13 +161,19 @@ impl Body {
         (seed, new): (Seed, Seed),
         out: &mut Vec<u8>,
     ) -> Option<()> {
+        let mut names_a_log = false;
         for _ in 0..header.op_count {
-            let (_, taken) = operation::decode(from, seed).ok()?;
+            let (op, taken) = operation::decode(from, seed).ok()?;
+            names_a_log |= matches!(op, Placed::Log(_));
             let at = out.len();
             out.extend_from_slice(&from[..taken]);
             operation::seed_again(&mut out[at..], new);
             self.count(&out[at..]);
             from = &from[taken..];
+        }
+        if names_a_log {
+            // The next batch began in group 0.
+            self.push_log_op(LogOp::Select(LogId::FIRST), new, out);
         }
         Some(())
     }
@@ -174,13 +195,23 @@ impl Body {
 }
 
 /// Appends a batch with `padding` zeros after its operations. Returns its header's checksum.
-pub(crate) fn encode(ops: &[Op], padding: usize, position: &BatchPosition, out: &mut Vec<u8>) -> u32 {
+pub(crate) fn encode(
+    sections: &[Section],
+    padding: usize,
+    position: &BatchPosition,
+    out: &mut Vec<u8>,
+) -> u32 {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     let mut body = Body::default();
-    let mut rest = ops;
-    while !rest.is_empty() {
-        rest = &rest[body.push(rest, position.seed, out)..];
+    for Section { log_op, ops } in sections {
+        if let Some(log_op) = log_op {
+            body.push_log_op(*log_op, position.seed, out);
+        }
+        let mut rest = &ops[..];
+        while !rest.is_empty() {
+            rest = &rest[body.push(rest, position.seed, out)..];
+        }
     }
     out.put_bytes(0, padding);
     body.seal(&mut out[start..], position)

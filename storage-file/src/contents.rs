@@ -3,19 +3,22 @@
 
 use std::sync::Arc;
 
-use consensus_api::{EntryKind, Index, LogSummary, StorageError};
+use consensus_api::{EntryKind, Index, StorageError};
 
 use crate::disk::Folder;
-use crate::extents::{Extents, Span};
-use crate::operation::Placed;
+use crate::extents::Span;
+use crate::logs::Logs;
+use crate::operation::{LogId, LogOp, Placed};
 use crate::parts::{self, Part};
 use crate::scan::{Scan, Stop, Tail};
 use crate::segment::{REMEDY, Segment};
 
 /// The content of a segment, up to its end or its first invalid batch.
+#[allow(clippy::struct_excessive_bools, reason = "independent findings")]
 pub(crate) struct Contents {
     /// Their offsets count from the start of the file.
     parts: Vec<Part>,
+    pub(crate) has_operations: bool,
     pub(crate) file_bytes: u64,
     /// The offset at which the valid batches end.
     pub(crate) end: u64,
@@ -60,6 +63,10 @@ impl Contents {
             let count = parts.len();
             let last = if let Some(Part::Entries(span, _)) = parts.last() { Some(*span) } else { None };
             match scan.next(|op, offset, bytes| take_in(&mut parts, op, offset, bytes)) {
+                // The next batch begins in group 0.
+                Ok(()) if parts[count..].iter().any(|part| matches!(part, Part::Log(_))) => {
+                    parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
+                }
                 Ok(()) => {}
                 Err(Stop::Failed(error)) => return Err(error),
                 Err(Stop::Bad(found)) => {
@@ -74,6 +81,7 @@ impl Contents {
             }
         }
         Ok(Self {
+            has_operations: !parts.is_empty(),
             parts,
             file_bytes: scan.file_bytes(),
             end: scan.offset,
@@ -92,11 +100,10 @@ impl Contents {
     }
 
     /// Adds the whole content after that of the earlier segments.
-    pub(crate) fn replay(&mut self, segment: &Arc<Segment>, outline: &mut LogSummary, extents: &mut Extents) {
-        for part in self.parts.drain(..) {
-            extents.take(&part, 0, segment);
-            part.replay(outline);
-        }
+    pub(crate) fn replay(&mut self, segment: &Arc<Segment>, logs: &mut Logs) {
+        let parts = std::mem::take(&mut self.parts);
+        logs.summarize(&parts);
+        logs.index(&parts, 0, segment);
     }
 
     /// The error for damage after the valid batches. `found` is the problem, `proof` says how the damage was recognised.
@@ -119,6 +126,7 @@ fn take_in(parts: &mut Vec<Part>, op: Placed<'_>, offset: u64, bytes: u32) {
     let entries = match op {
         Placed::Put(entries) => entries,
         Placed::Other(op) => return parts.push(Part::Other(op)),
+        Placed::Log(op) => return parts.push(Part::Log(op)),
     };
     let (first, last, generation) = (entries.first().index, entries.last(), entries.first().generation);
     let span = Span { first, last, offset, bytes, record_bytes: entries.record_bytes() as u32 };

@@ -37,6 +37,17 @@ pub trait Folder: Send + Sync + 'static {
     /// A subfolder, created durably if missing.
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>>;
 
+    /// The names of its subfolders, in any order. Names of files may be among them.
+    fn folders(&self) -> io::Result<Vec<String>> {
+        self.list()
+    }
+
+    /// Removes an empty subfolder. By default it stays.
+    fn remove_folder(&self, name: &str) -> io::Result<()> {
+        let _ = name;
+        Ok(())
+    }
+
     /// Locks a file against other processes and creates it if missing. `None` if another process holds the lock. Dropping unlocks.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>>;
 
@@ -234,6 +245,10 @@ impl Folder for RealFolder {
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
         Ok(Arc::new(Self::open(&self.path.join(name))?))
+    }
+
+    fn remove_folder(&self, name: &str) -> io::Result<()> {
+        fs::remove_dir(self.path.join(name))
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {

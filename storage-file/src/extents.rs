@@ -1,10 +1,11 @@
 //! The in-memory index of the entries. It has one item per [`EXTENT_BYTES_MAX`] of the log, or per batch if batches are larger, but never
 //! one per entry.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::{Index, Op, record};
 
@@ -71,11 +72,11 @@ impl Extent {
     }
 }
 
-/// The live entries, by their first index. Extents never overlap.
+/// The live entries of one log, by their first index. Extents never overlap. Each segment counts those that are in it.
 #[derive(Default)]
 pub(crate) struct Extents {
-    by_first: BTreeMap<Index, Extent>,
-    by_segment: BTreeMap<u64, u32>,
+    by_first: VecDeque<Extent>,
+    bytes: u64,
     compacted: Index,
     /// The end of the entry written last, live or not.
     last_put: Option<(u64, u64)>,
@@ -95,15 +96,17 @@ impl Extents {
                 self.put(&Span { offset: body_at + span.offset, ..*span }, segment);
             }
             Part::Other(op) => self.replay(op),
+            Part::Log(_) => {}
         }
     }
 
     /// Applies an operation without entries.
     pub(crate) fn replay(&mut self, op: &Op) {
         match op {
-            Op::TruncateFrom(from) => self.remove_range(*from, Index(u64::MAX)),
+            Op::TruncateFrom(from) => drop(self.remove_range(*from, Index(u64::MAX))),
             Op::Compact { upto, .. } if *upto > self.compacted => {
                 self.remove_range(Index::ZERO, *upto);
+                self.by_first.shrink_to(2 * self.by_first.len());
                 self.compacted = *upto;
             }
             _ => {}
@@ -112,8 +115,13 @@ impl Extents {
 
     /// Removes a segment, whose entries have moved to another file.
     pub(crate) fn forget(&mut self, segment: u64) {
-        self.by_first.retain(|_, extent| extent.segment.header.seq != segment);
-        self.by_segment.remove(&segment);
+        self.by_first.retain(|extent| extent.segment.header.seq != segment);
+        self.bytes = self.by_first.iter().map(|extent| u64::from(extent.bytes)).sum();
+    }
+
+    /// Entries of another log follow the last ones of this log on disk, so no extent may reach across them.
+    pub(crate) const fn interrupt(&mut self) {
+        self.last_put = None;
     }
 
     /// Adds consecutive entries, which replace any with the same indices.
@@ -127,8 +135,7 @@ impl Extents {
     fn insert_range(&mut self, span: &Span, segment: &Arc<Segment>) {
         let Span { first, last, offset, bytes, record_bytes } = *span;
         let is_whole = first > self.compacted;
-        if let Some(mut newest) = self.by_first.last_entry() {
-            let newest = newest.get_mut();
+        if let Some(newest) = self.by_first.back_mut() {
             // The two must be adjacent: a reader could not tell a dead entry between them from these.
             let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
                 && Arc::ptr_eq(&newest.segment, segment)
@@ -136,6 +143,7 @@ impl Extents {
             let fits = adjoins && offset + u64::from(bytes) - newest.offset <= EXTENT_BYTES_MAX;
             let follows = newest.last < first && newest.last.next() == first;
             if fits && is_whole && newest.is_whole() && follows {
+                self.bytes += offset + u64::from(bytes) - newest.end();
                 newest.last = last;
                 newest.bytes = (offset + u64::from(bytes) - newest.offset) as u32;
                 newest.record_bytes += record_bytes;
@@ -143,45 +151,39 @@ impl Extents {
             }
         }
         let first = first.max(self.compacted.next());
-        self.remove_range(first, last);
+        let at = self.remove_range(first, last);
         let record_bytes = if is_whole { record_bytes } else { 0 };
-        self.insert(Extent { first, last, segment: segment.clone(), offset, bytes, record_bytes });
+        self.insert(at, Extent { first, last, segment: segment.clone(), offset, bytes, record_bytes });
     }
 
-    fn insert(&mut self, extent: Extent) {
-        *self.by_segment.entry(extent.segment.header.seq).or_default() += 1;
-        self.by_first.insert(extent.first, extent);
+    fn insert(&mut self, at: usize, extent: Extent) {
+        extent.segment.extents.fetch_add(1, Relaxed);
+        self.bytes += u64::from(extent.bytes);
+        self.by_first.insert(at, extent);
     }
 
-    fn remove(&mut self, first: Index) -> Option<Extent> {
-        let extent = self.by_first.remove(&first)?;
-        let seq = extent.segment.header.seq;
-        if let Some(count) = self.by_segment.get_mut(&seq) {
-            *count -= 1;
-            if *count == 0 {
-                self.by_segment.remove(&seq);
-            }
-        }
-        Some(extent)
-    }
-
-    fn remove_range(&mut self, first: Index, last: Index) {
+    /// Removes the entries `first ..= last`. Returns the place where they were.
+    fn remove_range(&mut self, first: Index, last: Index) -> usize {
         // The common case: there are none yet.
-        if self.by_first.last_key_value().is_none_or(|(_, newest)| newest.last < first) {
-            return;
+        if self.by_first.back().is_none_or(|newest| newest.last < first) {
+            return self.by_first.len();
         }
-        let below = self.by_first.range(..first).next_back().filter(|(_, extent)| extent.last >= first);
-        let below = below.map(|(key, _)| *key);
-        let within: Vec<Index> = self.by_first.range(first..=last).map(|(key, _)| *key).collect();
-        for key in below.into_iter().chain(within) {
-            let Some(extent) = self.remove(key) else { continue };
+        let start = self.by_first.partition_point(|extent| extent.last < first);
+        let end = self.by_first.partition_point(|extent| extent.first <= last);
+        let (mut below, mut above) = (None, None);
+        for extent in self.by_first.drain(start..end) {
+            extent.segment.extents.fetch_sub(1, Relaxed);
+            self.bytes -= u64::from(extent.bytes);
             if extent.first < first {
-                self.insert(Extent { last: first.prev(), record_bytes: 0, ..extent.clone() });
+                below = Some(Extent { last: first.prev(), record_bytes: 0, ..extent.clone() });
             }
             if extent.last > last {
-                self.insert(Extent { first: last.next(), record_bytes: 0, ..extent });
+                above = Some(Extent { first: last.next(), record_bytes: 0, ..extent });
             }
         }
+        let at = start + usize::from(below.is_some());
+        above.into_iter().chain(below).for_each(|rest| self.insert(start, rest));
+        at
     }
 
     /// The extents to read for the entries in `range`, in ascending order, up to `bytes_max` bytes of records.
@@ -190,10 +192,9 @@ impl Extents {
         if range.start >= range.end {
             return found;
         }
-        let below = self.by_first.range(..range.start).next_back();
-        let below = below.filter(|(_, extent)| extent.last >= range.start);
+        let start = self.by_first.partition_point(|extent| extent.last < range.start);
         let mut bytes = 0_u64;
-        for (_, extent) in below.into_iter().chain(self.by_first.range(range.clone())) {
+        for extent in self.by_first.range(start..).take_while(|extent| extent.first < range.end) {
             if bytes >= bytes_max && !found.is_empty() {
                 break;
             }
@@ -208,8 +209,27 @@ impl Extents {
         found
     }
 
-    pub(crate) fn oldest_segment(&self) -> Option<u64> {
-        self.by_segment.keys().next().copied()
+    /// The first extents in segments before this one: all, or enough to reach `bytes_max` bytes.
+    pub(crate) fn before(&self, segment: u64, bytes_max: u64) -> Vec<Extent> {
+        let mut bytes = 0;
+        let old = self.by_first.iter().filter(|extent| extent.segment.header.seq < segment);
+        let wanted = old.take_while(|extent| {
+            let is_wanted = bytes < bytes_max;
+            bytes += u64::from(extent.bytes);
+            is_wanted
+        });
+        wanted.cloned().collect()
+    }
+
+    /// About how much of the disk the live entries take.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl Drop for Extents {
+    fn drop(&mut self) {
+        self.remove_range(Index::ZERO, Index(u64::MAX));
     }
 }
 

@@ -225,6 +225,14 @@ impl Folder for FaultyFolder {
         Ok(self.plan.over(self.inner.folder(name)?))
     }
 
+    fn folders(&self) -> io::Result<Vec<String>> {
+        self.inner.folders()
+    }
+
+    fn remove_folder(&self, name: &str) -> io::Result<()> {
+        self.inner.remove_folder(name)
+    }
+
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         self.inner.lock(name)
     }

@@ -5,19 +5,21 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{Entry, Index, LogSummary, NodeId, Op, StartError, StorageError, StoreId};
+use consensus_api::{Entry, GroupId, LogSummary, NodeId, Op, StartError, StorageError, StoreId};
 
 use crate::copy_guard;
 use crate::disk::{Folder, Lock};
-use crate::extents::Extents;
+use crate::groups;
 use crate::identity::{self, Owner};
 use crate::log::LOCK;
+use crate::logs::Logs;
+use crate::operation::{LogId, LogOp, Placed};
 use crate::read_only::ReadOnlyFolder;
 use crate::reader;
 use crate::recovery::{self, RecoveredLog};
 use crate::scan::{Scan, Stop};
 use crate::segment::{self, Segment};
-use crate::snapshots;
+use crate::snapshots::{self, SnapshotFolder};
 use crate::validation;
 use crate::window::Window;
 
@@ -73,7 +75,7 @@ pub struct Verdict {
     pub store: StoreId,
     /// Why no node would start from it although its content is sound: the folder was copied or moved.
     pub copied: Option<StorageError>,
-    /// The shape of the log.
+    /// The shape of the log; in the folder of a host, of that of group 0.
     pub outline: LogSummary,
     /// The notes that the next start will report.
     pub notes: Vec<String>,
@@ -82,9 +84,21 @@ pub struct Verdict {
     pub is_torn: bool,
     /// The number of segments read.
     pub segments: usize,
-    /// The number of live entries.
+    /// The number of live entries, of all groups.
     pub entries: u64,
-    extents: Extents,
+    logs: Logs,
+}
+
+impl Verdict {
+    /// The groups that have a log, 0 first: each with the id and the shape of its log.
+    pub fn groups(&self) -> impl Iterator<Item = (GroupId, StoreId, &LogSummary)> {
+        self.logs.iter().map(|(id, log)| (id.group, id.store(self.store), &log.outline))
+    }
+}
+
+/// The number of entries in a log.
+pub(crate) fn entries_in(outline: &LogSummary) -> u64 {
+    outline.runs().iter().map(|run| run.last.since(run.first.prev())).sum()
 }
 
 impl Inspection {
@@ -125,6 +139,19 @@ impl Inspection {
     pub fn walk(
         &self,
         with_batches: bool,
+        each: impl FnMut(Part) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        self.walk_group(GroupId::ZERO, with_batches, each)
+    }
+
+    /// Like [`walk`](Self::walk), with the changes of this group. Batches that belong to other groups are left out.
+    ///
+    /// # Errors
+    /// As [`walk`](Self::walk).
+    pub fn walk_group(
+        &self,
+        group: GroupId,
+        with_batches: bool,
         mut each: impl FnMut(Part) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let seqs = recovery::list(&*self.folder)?;
@@ -147,7 +174,12 @@ impl Inspection {
             }))?;
             if with_batches {
                 let next = opened.peek().and_then(|next| next.as_ref().ok()?.as_ref());
-                walk_batches(&*self.folder, &segment, next.map(|next| next.header.prev_end), &mut each)?;
+                walk_batches(
+                    &*self.folder,
+                    (&segment, group),
+                    next.map(|next| next.header.prev_end),
+                    &mut each,
+                )?;
             }
         }
         Ok(())
@@ -164,37 +196,58 @@ impl Inspection {
         let found = look(folder, &mut progress);
         let Found { owner, copied, recovery } =
             found.or_else(|refusal| Err(validation::naming(refusal, validation::store_of(folder)?)))?;
-        let newest = snapshots::verify(folder)?;
-        let marked = recovery.outline.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
-        if newest < marked {
-            return Err(StartError::snapshot_missing(NodeId(owner.node), marked, newest));
+        for (id, log) in recovery.logs.iter() {
+            let of_group = (id != LogId::FIRST).then(|| groups::folder_name(id, owner.store));
+            let newest = snapshots::verify(&SnapshotFolder { root: self.folder.clone(), of_group })?;
+            let marked = log.outline.snapshot_index();
+            if newest < marked {
+                return Err(
+                    StartError::snapshot_missing(NodeId(owner.node), marked, newest).in_group(id.group)
+                );
+            }
         }
-        let entries = recovery.outline.runs().iter().map(|run| run.last.since(run.first.prev())).sum();
+        let entries = recovery.logs.iter().map(|(_, log)| entries_in(&log.outline)).sum();
         Ok(Verdict {
             store: owner.store,
             copied,
-            outline: recovery.outline,
+            outline: recovery.logs.first.outline.clone(),
             notes: recovery.notes,
             is_torn: recovery.last.is_torn,
             segments: recovery.segments.len(),
             entries,
-            extents: recovery.extents,
+            logs: recovery.logs,
         })
     }
 
-    /// The live entries, in ascending order.
+    /// The live entries of group 0, in ascending order.
     ///
     /// # Errors
     /// [`StorageError`] when one cannot be read.
     pub fn entries(
         &self,
         verdict: &Verdict,
-        mut entry: impl FnMut(Entry) -> Result<(), StorageError>,
+        entry: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        reader::read_through(&*self.folder, &verdict.extents, &mut entry)
+        self.entries_of(verdict, GroupId::ZERO, entry)
+    }
+
+    /// The live entries of a group, in ascending order.
+    ///
+    /// # Errors
+    /// [`StorageError`] when one cannot be read, or the group has no log here.
+    pub fn entries_of(
+        &self,
+        verdict: &Verdict,
+        group: GroupId,
+        entry: impl FnMut(Entry) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        reader::read_through(&*self.folder, &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents, entry)
     }
 }
 
+pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
+    what: "this group has no log in this folder; `verify` lists those that have one",
+};
 const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this folder" };
 
 /// Whether a file or folder with this name may be the remains of a log.
@@ -225,18 +278,25 @@ fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, Sto
 /// Hands over the batches of a segment. `end` is where the valid ones end, if it is not the last segment.
 fn walk_batches(
     folder: &dyn Folder,
-    segment: &Segment,
+    (segment, group): (&Segment, GroupId),
     end: Option<u64>,
     each: &mut impl FnMut(Part) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let mut scan = Scan::new(segment, folder)?;
     while end.is_none_or(|end| scan.offset < end) {
         let (number, offset) = (scan.expected, scan.offset);
-        let mut ops = Vec::new();
-        let read = scan.next(|op, _, _| ops.extend(op.into_ops()));
+        let (mut ops, mut selected, mut names_it) = (Vec::new(), GroupId::ZERO, false);
+        let read = scan.next(|op, _, _| match op {
+            Placed::Log(LogOp::Select(id)) => {
+                (selected, names_it) = (id.group, names_it || id.group == group)
+            }
+            op if selected == group => ops.extend(op.into_ops()),
+            _ => {}
+        });
         let damaged = |problem| StorageError::Corrupt { file: segment.path.clone(), offset, problem };
         let ops = ops.into_iter().collect::<Result<Vec<_>, _>>();
         match read.and_then(|()| ops.map_err(|problem| Stop::Failed(damaged(problem)))) {
+            Ok(ops) if ops.is_empty() && selected != group && !names_it => {}
             Ok(ops) => {
                 each(Part::Batch(BatchSummary { number, offset, bytes: scan.offset - offset, ops }))?;
             }

@@ -1,5 +1,5 @@
 //! A durable log in a folder: a segmented write-ahead log with the hard state in the same stream, and snapshots beside
-//! it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage).
+//! it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage); [`FileLogs`] keeps the logs of many groups in the same files.
 //!
 //! ```
 //! use consensus_api::{
@@ -101,9 +101,9 @@
 //! * File layer: `disk`; for tests, with the feature `test-disks`, `simulated`, which loses unsynced data, and `faulty`, which injects faults.
 //! * Accepting or refusing a folder: `validation`, with `copy_guard` and `aside`.
 //! * Byte forms: `operation`, `batch`, `segment`, `identity`, `snapshot_file`.
-//! * Writing: `group`, `queue` and `parts` take batches in; `writer_thread`, `writer`, `spare` and `recycled` write them.
-//! * Recovery: `window`, `scan`, `contents`, `recovery`, `attach`. Reading: `extents`, `reader`. Examination: `inspect`, `read_only`.
-//! * Interface: `log`, `config`, `snapshots`.
+//! * Writing: `write_group`, `queue` and `parts` take batches in; `writer_thread`, `writer`, `spare` and `recycled` write them.
+//! * Recovery: `window`, `scan`, `contents`, `recovery`, `attach`. Reading: `logs`, `extents`, `reader`. Examination: `inspect`, `read_only`.
+//! * Interface: `log`, `groups`, `config`, `snapshots`.
 
 mod aside;
 mod attach;
@@ -116,12 +116,13 @@ mod extents;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod faulty;
-mod group;
+mod groups;
 mod identity;
 #[cfg(feature = "tool")]
 pub mod inspect;
 mod io_thread;
 mod log;
+mod logs;
 mod operation;
 mod parts;
 mod queue;
@@ -143,10 +144,12 @@ mod spare;
 pub mod tool;
 mod validation;
 mod window;
+mod write_group;
 mod writer;
 mod writer_thread;
 
 pub use config::FileLogConfig;
+pub use groups::{FileLogs, GroupLog};
 pub use log::{FileLog, FileLogOptions};
 pub use reader::FileReader;
 pub use snapshots::FileSnapshots;

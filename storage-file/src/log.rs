@@ -16,10 +16,11 @@ use crate::config::FileLogConfig;
 use crate::disk::{Folder, Lock, RealFolder};
 use crate::identity;
 use crate::io_thread::{IoThread, guard};
+use crate::operation::LogId;
 use crate::queue::Queue;
 use crate::reader::FileReader;
 use crate::recycled::Recycled;
-use crate::snapshots::FileSnapshots;
+use crate::snapshots::{FileSnapshots, SnapshotFolder};
 use crate::validation::RecoveryMode;
 use crate::writer::Resources;
 use crate::writer_thread::WriterThread;
@@ -51,12 +52,12 @@ impl Default for FileLogOptions {
 ///
 /// Dropping it writes the queued batches, marks the end of the log and unlocks the folder; it may block for a sync.
 pub struct FileLog {
-    resources: Resources,
+    pub(crate) resources: Resources,
     config: FileLogConfig,
-    queue: Arc<Queue>,
+    pub(crate) queue: Arc<Queue>,
     reads: IoThread,
     /// Writes the log; `None` until it is attached.
-    writer_thread: Option<WriterThread>,
+    pub(crate) writer_thread: Option<WriterThread>,
     snapshots_begun: Arc<AtomicU64>,
     /// The last field, so that the folder is unlocked after all work has ended.
     _lock: Box<dyn Lock>,
@@ -124,6 +125,7 @@ impl FileLog {
                 spares: io_thread("quorate-spares")?,
                 recycled: Arc::new(Recycled::new(folder.clone(), config.segment_bytes)),
                 segment_bytes: config.segment_bytes,
+                shared_segments_max: config.shared_segments_max,
                 folder,
                 shared,
             },
@@ -141,7 +143,7 @@ impl FileLog {
     /// As [`submit`](LogStorage::submit) and [`poll_durable`](LogStorage::poll_durable).
     pub fn submit_and_wait(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writer_thread = self.writer_thread_for(&batch)?;
-        self.queue.push(seq, &batch, self.resources.shared.seed());
+        self.queue.push(seq, None, &batch, self.resources.shared.seed());
         // Dropped before the sync: afterwards the entries would no longer be in the processor's cache.
         drop(batch);
         loop {
@@ -150,6 +152,36 @@ impl FileLog {
                 return Ok(());
             }
             WriterThread::wait_for_room();
+        }
+    }
+
+    /// Attaches the folder. One with the logs of several groups is refused unless the caller `takes_groups`.
+    pub(crate) fn attach_logs(
+        &mut self,
+        identity: &Identity,
+        takes_groups: bool,
+    ) -> Result<Recovered, StorageError> {
+        if self.writer_thread.is_some() {
+            return Err(StorageError::Unsupported { what: "a log can be attached only once" });
+        }
+        let resources = self.resources.clone();
+        let (writer, recovered) = guard(self.resources.folder.path(), || {
+            attach::attach(resources, self.config, (identity, takes_groups))
+        })?;
+        self.writer_thread = Some(if self.config.inline {
+            WriterThread::inline(writer, &self.queue, &self.resources.shared)
+        } else {
+            WriterThread::spawn(writer, &self.queue, &self.resources.shared)?
+        });
+        Ok(recovered)
+    }
+
+    pub(crate) fn file_snapshots(&self) -> FileSnapshots {
+        FileSnapshots {
+            home: SnapshotFolder { root: self.resources.folder.clone(), of_group: None },
+            io_thread: self.resources.background.clone(),
+            recycled: self.resources.recycled.clone(),
+            begun: self.snapshots_begun.clone(),
         }
     }
 
@@ -175,23 +207,12 @@ impl LogStorage for FileLog {
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        if self.writer_thread.is_some() {
-            return Err(StorageError::Unsupported { what: "a log can be attached only once" });
-        }
-        let resources = self.resources.clone();
-        let (writer, recovered) =
-            guard(self.resources.folder.path(), || attach::attach(resources, self.config, identity))?;
-        self.writer_thread = Some(if self.config.inline {
-            WriterThread::inline(writer, &self.queue, &self.resources.shared)
-        } else {
-            WriterThread::spawn(writer, &self.queue, &self.resources.shared)?
-        });
-        Ok(recovered)
+        self.attach_logs(identity, false)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writer_thread = self.writer_thread_for(&batch)?;
-        self.queue.push(seq, &batch, self.resources.shared.seed());
+        self.queue.push(seq, None, &batch, self.resources.shared.seed());
         if writer_thread.is_inline() {
             self.resources.shared.wake();
         } else {
@@ -218,24 +239,20 @@ impl LogStorage for FileLog {
             folder: self.resources.folder.clone(),
             shared: self.resources.shared.clone(),
             io_thread: self.reads.clone(),
+            log: LogId::FIRST,
         }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        Box::new(FileSnapshots {
-            parent: self.resources.folder.clone(),
-            io_thread: self.resources.background.clone(),
-            recycled: self.resources.recycled.clone(),
-            begun: self.snapshots_begun.clone(),
-        })
+        Box::new(self.file_snapshots())
     }
 }
 
-const NOT_ATTACHED: StorageError =
+pub(crate) const NOT_ATTACHED: StorageError =
     StorageError::Unsupported { what: "a log must be attached before it is used" };
 
 /// Why a start would misread the batch, if it would.
-fn refusal(batch: &Batch) -> Option<&'static str> {
+pub(crate) fn refusal(batch: &Batch) -> Option<&'static str> {
     let mut bytes = 0;
     for op in batch.ops() {
         let Op::Put(entry) = op else { continue };

@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
-    Entry, Generation, Index, Membership, Op, SnapshotMark, record,
+    Entry, Generation, GroupId, Index, Membership, Op, SnapshotMark, StoreId, record,
     record::{
         RecordError,
         run::{self, Joint, Run},
@@ -29,6 +29,73 @@ const TRUNCATE_FROM: u8 = 3;
 const COMPACT: u8 = 4;
 const SNAPSHOT_MARK: u8 = 5;
 const WATERMARK: u8 = 6;
+const SELECT: u8 = 7;
+const REMOVE: u8 = 8;
+
+/// The size of a [`LogOp`], header and padding included.
+pub(crate) const LOG_OP_BYTES: usize = 32;
+
+/// One of the logs in a folder.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct LogId {
+    pub(crate) group: GroupId,
+    /// How many logs had been removed when it was created. That tells it from earlier logs of its group.
+    pub(crate) number: u64,
+}
+
+impl LogId {
+    /// The log of group 0, which every batch begins in.
+    pub(crate) const FIRST: Self = Self { group: GroupId::ZERO, number: 0 };
+
+    /// What must precede the operations of this log in a batch.
+    pub(crate) fn selection(self) -> Option<LogOp> {
+        (self != Self::FIRST).then_some(LogOp::Select(self))
+    }
+
+    /// The id of this log in a folder with this id.
+    pub(crate) fn store(self, of_folder: StoreId) -> StoreId {
+        StoreId(of_folder.0 ^ (u128::from(self.number) << 32 | u128::from(self.group.0)))
+    }
+
+    /// The reverse of [`store`](Self::store). `None` for a log of another folder.
+    pub(crate) fn of_store(store: StoreId, of_folder: StoreId) -> Option<Self> {
+        let bits = store.0 ^ of_folder.0;
+        Some(Self { group: GroupId(bits as u32), number: u64::try_from(bits >> 32).ok()? })
+    }
+}
+
+/// An operation about a whole log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LogOp {
+    /// The following operations of the batch belong to this log, which exists from now on.
+    Select(LogId),
+    /// The log of this group is gone, unless it is group 0; and so many were removed in all. The following operations belong to group 0.
+    Remove { group: GroupId, removals: u64 },
+}
+
+impl LogOp {
+    pub(crate) fn encode(self, seed: Seed, out: &mut Vec<u8>) {
+        let (kind, group, number) = match self {
+            Self::Select(LogId { group, number }) => (SELECT, group, number),
+            Self::Remove { group, removals } => (REMOVE, group, removals),
+        };
+        let mut payload = [0; 12];
+        payload[..4].copy_from_slice(&group.0.to_le_bytes());
+        payload[4..].copy_from_slice(&number.to_le_bytes());
+        encode_other(kind, &payload, seed, out);
+    }
+
+    fn decode(kind: u8, mut payload: &[u8]) -> Result<Self, String> {
+        let group = GroupId(payload.try_get_u32_le().map_err(|_| TOO_SHORT)?);
+        let number = take_u64(&mut payload)?;
+        match kind {
+            _ if !payload.is_empty() => Err(TOO_LONG.to_owned()),
+            REMOVE if number < u64::MAX / 2 => Ok(Self::Remove { group, removals: number }),
+            SELECT if group != GroupId::ZERO || number == 0 => Ok(Self::Select(LogId { group, number })),
+            _ => Err(format!("no log of group {group} has the number {number}")),
+        }
+    }
+}
 
 /// The size of an operation by itself, header and padding included. Entries that share an operation take less.
 pub(crate) fn encoded_len(op: &Op) -> usize {
@@ -202,6 +269,7 @@ struct Piece([u8; 8 + record::HEADER_BYTES]);
 pub(crate) enum Placed<'a> {
     Put(Run<'a>),
     Other(Op),
+    Log(LogOp),
 }
 
 impl Placed<'_> {
@@ -214,6 +282,7 @@ impl Placed<'_> {
                 .map(|entry| entry.map(Op::Put).map_err(|error| error.to_string()))
                 .collect(),
             Self::Other(op) => vec![Ok(op)],
+            Self::Log(_) => Vec::new(),
         }
     }
 }
@@ -223,8 +292,10 @@ impl Placed<'_> {
 pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(Placed<'_>, usize), String> {
     let (header, payload) = take(bytes, seed)?;
     let taken = header.whole_len();
-    if header.kind() != PUT {
-        return Ok((Placed::Other(decode_other(header.kind(), payload)?), taken));
+    match header.kind() {
+        PUT => {}
+        kind @ (SELECT | REMOVE) => return Ok((Placed::Log(LogOp::decode(kind, payload)?), taken)),
+        kind => return Ok((Placed::Other(decode_other(kind, payload)?), taken)),
     }
     let entries = Run::decode(payload, header.further()).map_err(|error| error.to_string())?;
     if header.further() > 0 {
@@ -266,7 +337,7 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, String> {
         WATERMARK => Op::Watermark(Index(take_u64(&mut payload)?)),
         _ => return Err(format!("unknown kind of operation {kind}: {NEWER}")),
     };
-    if payload.is_empty() { Ok(op) } else { Err("an operation is longer than its kind allows".to_owned()) }
+    if payload.is_empty() { Ok(op) } else { Err(TOO_LONG.to_owned()) }
 }
 
 /// If an operation with entries begins here, returns the first and last index and its length, even if the bodies are damaged. Used to
@@ -302,6 +373,7 @@ fn check(found: u32, stated: u32, what: impl Fn() -> String) -> Result<(), Strin
     Err(format!("{} checksum {found:08x} instead of {stated:08x}", what()))
 }
 
+const TOO_LONG: &str = "an operation is longer than its kind allows";
 const TOO_SHORT: &str = "an operation is shorter than its kind requires";
 
 fn take_u64(payload: &mut &[u8]) -> Result<u64, String> {

@@ -3,6 +3,7 @@
 use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 
 use crate::extents::Span;
+use crate::operation::LogOp;
 
 /// Consecutive operations. Offsets count from the start of the batch's body, or of the segment.
 pub(crate) enum Part {
@@ -11,6 +12,8 @@ pub(crate) enum Part {
     /// A membership, which is always separate.
     Membership(Span, Entry),
     Other(Op),
+    /// Says which log the following parts belong to.
+    Log(LogOp),
 }
 
 impl Part {
@@ -22,7 +25,12 @@ impl Part {
             }
             Self::Membership(_, entry) => outline.put(entry),
             Self::Other(op) => outline.replay(op),
+            Self::Log(_) => {}
         }
+    }
+
+    pub(crate) const fn has_entries(&self) -> bool {
+        matches!(self, Self::Entries(..) | Self::Membership(..))
     }
 }
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use consensus_api::{Batch, WriteSeq};
 
-use crate::group::Group;
-use crate::operation::Seed;
+use crate::operation::{LogOp, Seed};
 use crate::shared::lock;
+use crate::write_group::WriteGroup;
 
 /// The approximate largest size of a group. Further batches go into the next write.
 const GROUP_BYTES: usize = 4 << 20;
@@ -25,8 +25,8 @@ pub(crate) struct Queue {
 #[derive(Default)]
 struct State {
     /// Oldest first. The last group is being filled.
-    groups: VecDeque<Group>,
-    spares: Vec<Group>,
+    groups: VecDeque<WriteGroup>,
+    spares: Vec<WriteGroup>,
     has_ended: bool,
     sleeper: Sleeper,
 }
@@ -55,14 +55,14 @@ pub(crate) enum News {
 
 impl Queue {
     /// Encodes a batch at the end of the queue, for a segment with this seed.
-    pub(crate) fn push(&self, seq: WriteSeq, batch: &Batch, seed: Seed) {
+    pub(crate) fn push(&self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let mut state = lock(&self.state);
         if state.groups.back().is_none_or(|last| last.bytes().len() >= GROUP_BYTES) {
             let empty = state.spares.pop().unwrap_or_default();
             state.groups.push_back(empty);
         }
         if let Some(last) = state.groups.back_mut() {
-            last.push(seq, batch, seed);
+            last.push(seq, log_op, batch, seed);
         }
     }
 
@@ -93,7 +93,7 @@ impl Queue {
     }
 
     /// Replaces `group` by the oldest queued one if all its batches are written. Returns whether it then has batches to write.
-    pub(crate) fn refill(&self, group: &mut Group) -> bool {
+    pub(crate) fn refill(&self, group: &mut WriteGroup) -> bool {
         if !group.is_done() {
             return true;
         }

@@ -19,7 +19,7 @@ use crate::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::extents::{Extent, Extents};
 use crate::io_thread::IoThread;
-use crate::operation::{self, Placed, Seed};
+use crate::operation::{self, LogId, Placed, Seed};
 use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
 use crate::validation;
@@ -34,6 +34,7 @@ pub struct FileReader {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) io_thread: IoThread,
+    pub(crate) log: LogId,
 }
 
 impl fmt::Debug for FileReader {
@@ -46,10 +47,8 @@ impl fmt::Debug for FileReader {
 impl LogReader for FileReader {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         // One look at the index, so that all extents are of the same moment. Files removed meanwhile stay open for this read.
-        let extents = self.shared.extents().find(&range, bytes_max as u64);
-        if extents.is_empty() {
-            return Ok(Vec::new());
-        }
+        let extents = self.shared.logs().get(self.log).map(|log| log.extents.find(&range, bytes_max as u64));
+        let Some(extents) = extents.filter(|extents| !extents.is_empty()) else { return Ok(Vec::new()) };
         let folder = self.folder.clone();
         self.io_thread.run(move || read(&*folder, &extents, bytes_max)).await
     }

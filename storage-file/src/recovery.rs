@@ -13,13 +13,12 @@ use consensus_api::{Index, LogSummary, Op, SnapshotMark, StorageError, StoreId};
 use crate::batch;
 use crate::contents::Contents;
 use crate::disk::Folder;
-use crate::extents::Extents;
+use crate::logs::Logs;
 use crate::segment::{self, REMEDY, Segment};
 
 /// The content of a log, and where to continue it.
 pub(crate) struct RecoveredLog {
-    pub(crate) outline: LogSummary,
-    pub(crate) extents: Extents,
+    pub(crate) logs: Logs,
     /// The segments in use, oldest first.
     pub(crate) segments: VecDeque<Arc<Segment>>,
     /// Segment files without content.
@@ -45,6 +44,8 @@ pub(crate) struct LastSegment {
     pub(crate) next_batch: u64,
     /// Whether an unfinished batch is cut off.
     pub(crate) is_torn: bool,
+    /// Whether any batch in it has operations. If none has, its head may have been torn off.
+    pub(crate) has_operations: bool,
 }
 
 /// The most segments to read in parallel, even with more processors: that is enough to keep a disk busy.
@@ -65,8 +66,7 @@ pub(crate) fn recover(
     progress: &mut dyn FnMut(u64),
 ) -> Result<RecoveredLog, StorageError> {
     let (segments, spares) = open_all(folder, store)?;
-    let mut outline = LogSummary::default();
-    let mut extents = Extents::default();
+    let mut logs = Logs::default();
     let mut notes = Vec::new();
     let mut end = None;
     let pairs: Vec<_> = segments.iter().zip(segments.iter().skip(1).map(Some).chain([None])).collect();
@@ -74,10 +74,11 @@ pub(crate) fn recover(
         for ((segment, next), contents) in group.iter().zip(read_at_once(folder, group)) {
             let mut contents = contents?;
             progress(contents.file_bytes);
-            contents.replay(segment, &mut outline, &mut extents);
+            contents.replay(segment, &mut logs);
+            let outline = &logs.first.outline;
             match next {
-                Some(next) => check_sealed(&contents, segment, next, &outline)?,
-                None => end = Some(check_last(contents, segment, &outline, &mut notes)?),
+                Some(next) => check_sealed(&contents, segment, next, outline)?,
+                None => end = Some(check_last(contents, segment, outline, &mut notes)?),
             }
         }
     }
@@ -85,18 +86,18 @@ pub(crate) fn recover(
         return Err(missing(folder, 1, "the folder holds an identity but no segment"));
     };
     let (first, needed) = (segments[0].header.seq, last.oldest_needed);
-    if let Some(mark) = snapshot.filter(|_| first > needed) {
+    if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
         for op in
             [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
         {
-            outline.replay(&op);
-            extents.replay(&op);
+            logs.first.outline.replay(&op);
+            logs.first.extents.replay(&op);
         }
     } else if first > needed {
         let problem = format!("it is missing, though segment {:016x} needs it", last.segment.header.seq);
         return Err(missing(folder, first - 1, &problem));
     }
-    Ok(RecoveredLog { outline, extents, segments: segments.into(), spares, last, notes })
+    Ok(RecoveredLog { logs, segments: segments.into(), spares, last, notes })
 }
 
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
@@ -241,6 +242,7 @@ fn check_last(
         last_checksum: contents.prev_checksum,
         next_batch: contents.tail.highest_seq.saturating_add(1),
         is_torn: contents.tail.is_torn,
+        has_operations: contents.has_operations,
         doubtful: contents.doubtful,
     })
 }

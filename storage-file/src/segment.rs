@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut};
@@ -22,8 +23,10 @@ const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
 pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
 /// A file without a header is read in pieces of this length.
 const BLANK_BYTES: usize = 1 << 20;
-/// The version this program writes, and the newest it reads.
+/// The version that this program writes while the folder has a single log.
 pub(crate) const FORMAT_VERSION: u16 = 5;
+/// The version of segments that are begun with the logs of several groups, and the newest that this program reads.
+pub(crate) const FORMAT_VERSION_OF_GROUPS: u16 = 6;
 /// The oldest version that it reads. Version 1 had no seals, without which a missing segment may go unnoticed.
 const FORMAT_VERSION_MIN: u16 = 2;
 
@@ -52,8 +55,8 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let mut fields = Vec::with_capacity(FIELDS_BYTES);
         fields.put_slice(&MAGIC);
-        fields.put_u16_le(FORMAT_VERSION);
-        fields.put_u16_le(FORMAT_VERSION);
+        fields.put_u16_le(self.version);
+        fields.put_u16_le(self.version);
         fields.put_u32_le(0);
         fields.put_u128_le(self.store.0);
         for number in [
@@ -97,7 +100,7 @@ impl SegmentHeader {
         if stated != checksum(fields) {
             return None;
         }
-        if min_reader_version > FORMAT_VERSION {
+        if min_reader_version > FORMAT_VERSION_OF_GROUPS {
             return Some(Err(HeaderProblem::Version(min_reader_version)));
         }
         if version < FORMAT_VERSION_MIN {
@@ -159,6 +162,8 @@ pub(crate) struct Segment {
     /// The start value of all checksums in the segment.
     pub(crate) seed: Seed,
     pub(crate) path: PathBuf,
+    /// How many extents of live entries are in it.
+    pub(crate) extents: AtomicU64,
     file: Mutex<Handle>,
 }
 
@@ -173,7 +178,8 @@ enum Handle {
 impl Segment {
     /// A segment with this header, in this open file.
     pub(crate) fn new(header: SegmentHeader, checksum: u32, path: PathBuf, file: Arc<dyn File>) -> Self {
-        Self { header, checksum, seed: Seed::of(header.salt), path, file: Mutex::new(Handle::Open(file)) }
+        let (seed, file) = (Seed::of(header.salt), Mutex::new(Handle::Open(file)));
+        Self { header, checksum, seed, path, extents: AtomicU64::new(0), file }
     }
 
     /// Opens the segment with this number. `None` if it is a spare.
@@ -189,7 +195,7 @@ impl Segment {
             Err(HeaderProblem::Spare) => return Ok(None),
             Err(HeaderProblem::Blank) => return Self::blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
-                let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION.into());
+                let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_OF_GROUPS.into());
                 return Err(StorageError::Version { path, found: found.into(), oldest, supported });
             }
             Err(HeaderProblem::Damaged) => return Err(damaged(path, "its header is invalid")),

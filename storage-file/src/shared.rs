@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{Room, StorageError, WriteSeq};
+use consensus_api::{GroupId, Room, StorageError, WriteSeq};
 
-use crate::extents::Extents;
+use crate::logs::Logs;
 use crate::operation::Seed;
 
 /// Locks a mutex and ignores poisoning: no section that holds a lock can panic halfway.
@@ -17,7 +17,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The state shared by all parts of an open log. No lock is held during a file operation.
 #[derive(Default)]
 pub(crate) struct Shared {
-    extents: Mutex<Extents>,
+    logs: Mutex<Logs>,
     progress: Mutex<Progress>,
     seed: AtomicU32,
 }
@@ -31,6 +31,8 @@ struct Progress {
     is_full: bool,
     /// Whether the current segment nears its end.
     is_ending: bool,
+    /// The groups that keep old segments from being freed, until the owner takes them.
+    overdue: Vec<GroupId>,
     waker: Option<Waker>,
 }
 
@@ -65,8 +67,8 @@ enum Failure {
 }
 
 impl Shared {
-    pub(crate) fn extents(&self) -> MutexGuard<'_, Extents> {
-        lock(&self.extents)
+    pub(crate) fn logs(&self) -> MutexGuard<'_, Logs> {
+        lock(&self.logs)
     }
 
     /// The seed of the current segment. The writer may have moved on by the time it is used.
@@ -94,6 +96,17 @@ impl Shared {
             }
             true
         });
+    }
+
+    pub(crate) fn set_overdue(&self, groups: Vec<GroupId>) {
+        self.change(|progress| {
+            progress.overdue = groups;
+            !progress.overdue.is_empty()
+        });
+    }
+
+    pub(crate) fn take_overdue(&self, groups: &mut Vec<GroupId>) {
+        groups.append(&mut lock(&self.progress).overdue);
     }
 
     pub(crate) fn set_full(&self, is_full: bool) {
@@ -141,6 +154,16 @@ impl Shared {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;
         Ok(progress.durable >= Some(seq))
+    }
+
+    /// Like [`is_durable`](Self::is_durable), for a caller who is not the owner: the failure is kept for that one.
+    pub(crate) fn has_written(&self, seq: WriteSeq) -> Result<bool, StorageError> {
+        let progress = lock(&self.progress);
+        match &progress.failure {
+            Failure::None => Ok(progress.durable >= Some(seq)),
+            Failure::Untold(error) => Err(error.clone()),
+            Failure::Told => Err(StorageError::Poisoned),
+        }
     }
 
     /// Ready when more has become durable since the last call. Fails like [`take_failure`](Progress::take_failure).

@@ -13,6 +13,7 @@
 //! On a full disk a snapshot gets the space of the segment files kept for reuse, because the log can only be compacted after a snapshot.
 
 mod blocks;
+mod folder;
 
 use std::fmt;
 use std::io;
@@ -37,15 +38,15 @@ use crate::segment::UNFINISHED;
 use crate::shared::lock;
 use crate::snapshot_file::{FinishedFile, UnfinishedFile};
 use crate::snapshots::blocks::Blocks;
+use crate::snapshots::folder::folder;
+pub(crate) use crate::snapshots::folder::{FOLDER, SnapshotFolder};
 
-/// The folder within the log's.
-pub(crate) const FOLDER: &str = "snapshots";
 /// The suffix of snapshots that are being received from other nodes.
 const ARRIVING: &str = ".part";
 
 /// The snapshots beside a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
-    pub(crate) parent: Arc<dyn Folder>,
+    pub(crate) home: SnapshotFolder,
     pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Numbers the unfinished files; shared by all handles of one log.
@@ -58,8 +59,8 @@ impl FileSnapshots {
         &self,
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let parent = self.parent.clone();
-        let unfinished = self.io_thread.run(move || make(folder(&*parent)?)).await?;
+        let home = self.home.clone();
+        let unfinished = self.io_thread.run(move || make(home.open()?)).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
         let unfinished = Held::new(Mutex::new(unfinished), &self.io_thread);
         Ok(Box::new(FileSnapshotWriter { unfinished, len }))
@@ -69,14 +70,9 @@ impl FileSnapshots {
 impl fmt::Debug for FileSnapshots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FileSnapshots")
-            .field("path", &self.parent.path().join(FOLDER))
+            .field("path", &self.home.root.path().join(FOLDER))
             .finish_non_exhaustive()
     }
-}
-
-/// The folder, created durably if missing.
-fn folder(parent: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError> {
-    parent.folder(FOLDER).map_err(StorageError::io("cannot create the folder", parent.path().join(FOLDER)))
 }
 
 fn name(index: u64) -> String {
@@ -119,17 +115,21 @@ fn remove_overtaken(folder: &dyn Folder) -> io::Result<()> {
 
 /// Removes the unfinished files that a crash left, and makes the finished ones durable.
 pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> {
-    let folder = folder(parent)?;
+    remove_leftovers_in(&*folder(parent)?)
+}
+
+/// The same in a folder of snapshots.
+pub(crate) fn remove_leftovers_in(folder: &dyn Folder) -> Result<(), StorageError> {
     let remove = || {
         for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
             folder.remove(&name)?;
         }
         // The newest is made durable before older ones are removed.
         folder.sync()?;
-        remove_overtaken(&*folder)?;
+        remove_overtaken(folder)?;
         // Of the partly received ones, only the newest is kept.
         let arriving = folder.list()?.into_iter().filter(|name| name.ends_with(ARRIVING)).max();
-        remove_arriving(&*folder, |name| arriving.as_deref() == Some(name))
+        remove_arriving(folder, |name| arriving.as_deref() == Some(name))
     };
     remove().map_err(StorageError::io("cannot clean up", folder.path()))
 }
@@ -162,8 +162,8 @@ pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageEr
 
 /// Reads the whole newest snapshot. Returns its last entry.
 #[cfg(feature = "tool")]
-pub(crate) fn verify(parent: &dyn Folder) -> Result<consensus_api::Index, StorageError> {
-    let Some(file) = newest_file(&*folder(parent)?)? else { return Ok(consensus_api::Index::ZERO) };
+pub(crate) fn verify(home: &SnapshotFolder) -> Result<consensus_api::Index, StorageError> {
+    let Some(file) = newest_file(&*home.open()?)? else { return Ok(consensus_api::Index::ZERO) };
     let mut read = 0;
     while read < file.len() {
         read += file.read_at(read, usize::MAX)?.len() as u64;
@@ -207,9 +207,9 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let parent = self.parent.clone();
+        let home = self.home.clone();
         let opened = self.io_thread.run(move || {
-            let folder = folder(&*parent)?;
+            let folder = home.open()?;
             let Some(file) = newest_file(&*folder)? else { return Ok(None) };
             let path = folder.path().join(name(file.mark().index.0));
             Ok(Some((file, Blocks::claim(&path).map_err(StorageError::io("cannot open", &path))?)))

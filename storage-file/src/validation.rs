@@ -169,7 +169,10 @@ fn find(
     let recovery = recovery::recover(folder, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
         // A start does not check small entries that are stored together. So the refusal may have come from a reader.
-        reader::read_through(folder, &recovery.extents, |_| Ok(()))?;
+        recovery
+            .logs
+            .iter()
+            .try_for_each(|(_, log)| reader::read_through(folder, &log.extents, |_| Ok(())))?;
     }
     Ok(Validated { store, is_substitute, recovery })
 }

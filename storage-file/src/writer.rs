@@ -1,5 +1,6 @@
 //! The writer: the only code that writes to the log. It writes groups of batches, each with one write and one sync.
 
+mod cleaning;
 mod marks;
 mod start;
 mod turnover;
@@ -12,17 +13,19 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use consensus_api::mutation::mutated;
-use consensus_api::{LogSummary, Op, StorageError, StoreId, WriteSeq};
+use consensus_api::{Op, StorageError, StoreId, WriteSeq};
 
-use crate::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES};
+use crate::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES, Section};
 use crate::disk::{File, Folder, is_full};
-use crate::group::{Encoded, Group};
 use crate::io_thread::IoThread;
+use crate::operation::LogOp;
 use crate::parts::Part;
 use crate::recycled::Recycled;
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::spare::Spare;
+use crate::write_group::{Encoded, WriteGroup};
+use cleaning::Cleaning;
 pub(crate) use marks::Mark;
 pub(crate) use start::{Found, Resources};
 use turnover::Seal;
@@ -53,8 +56,10 @@ pub(crate) struct Writer {
     /// Until then the spare is filled only at the log's pace: the syncs of a start and of an election would wait for its zeros.
     starts_until: Option<Instant>,
     segment_bytes: u64,
-    /// A summary of the log, whose hard state and marks are repeated at the head of each segment.
-    outline: LogSummary,
+    shared_segments_max: u64,
+    cleaning: Cleaning,
+    /// The number of the last submitted batch that was written.
+    last_written: WriteSeq,
     /// The segments on disk, oldest first; the last is the current one.
     segments: Arc<Mutex<VecDeque<Arc<Segment>>>>,
     segment: Arc<Segment>,
@@ -65,7 +70,7 @@ pub(crate) struct Writer {
     is_fresh: bool,
     end: u64,
     /// The batches to write now.
-    group: Group,
+    group: WriteGroup,
     /// The part of the group's bytes that has its position but is not written yet: it ends at `end`.
     run: Range<usize>,
     /// The writer's own batches that are not written yet; they precede `run`.
@@ -97,7 +102,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// The batches for the next [`write`](Self::write).
-    pub(crate) const fn group(&mut self) -> &mut Group {
+    pub(crate) const fn group(&mut self) -> &mut WriteGroup {
         &mut self.group
     }
 
@@ -118,6 +123,7 @@ impl Writer {
         let last = self.group.batches()[first..end].last().map(|batch| batch.seq);
         // Batches without operations need no sync.
         let durable = if self.placed.is_empty() || self.sync()? { last } else { None };
+        self.last_written = last.unwrap_or(self.last_written);
         self.index(first..end);
         self.spare.fill(self.wanted_of_next());
         self.shared.set_ending(self.capacity - self.end < self.segment_bytes / ENDING_PART);
@@ -141,27 +147,26 @@ impl Writer {
 
     /// Makes the written batches visible to readers.
     fn index(&mut self, written: Range<usize>) {
-        let mut extents = self.shared.extents();
+        let mut logs = self.shared.logs();
         let batches = self.group.batches()[written].iter().filter(|batch| !batch.is_empty());
         for (batch, (body_at, segment)) in batches.zip(self.placed.drain(..)) {
-            for part in self.group.parts(batch) {
-                extents.take(part, body_at, &segment);
-                self.has_compacted |= matches!(part, Part::Other(Op::Compact { .. }));
-            }
+            let parts = self.group.parts(batch);
+            logs.index(parts, body_at, &segment);
+            let frees =
+                |part| matches!(part, &(Part::Other(Op::Compact { .. }) | Part::Log(LogOp::Remove { .. })));
+            self.has_compacted |= parts.iter().any(frees);
         }
     }
 
     /// Assigns a position to a batch of the group. `false` if there is no space.
     fn stage(&mut self, number: usize, batch: &Encoded) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
-        let holds_entries = self.group.parts(batch).iter().any(|part| !matches!(part, Part::Other(_)));
+        let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
         let kept = if holds_entries { self.kept_bytes() } else { 0 };
         if !self.make_room(bytes + kept)? {
             return Ok(false);
         }
-        for part in self.group.parts(batch) {
-            part.replay(&mut self.outline);
-        }
+        self.shared.logs().summarize(self.group.parts(batch));
         self.is_fresh = false;
         let position = self.position(false);
         let checksum = self.group.seal(number, &position);
@@ -234,10 +239,10 @@ impl Writer {
     }
 
     /// Encodes a batch of the writer's own.
-    fn encode(&mut self, ops: &[Op], padding: usize, is_end: bool) {
+    fn encode(&mut self, sections: &[Section], padding: usize, is_end: bool) {
         assert!(self.run.is_empty(), "what is written is written in order");
         let before = self.buffer.len();
-        let checksum = batch::encode(ops, padding, &self.position(is_end), &mut self.buffer);
+        let checksum = batch::encode(sections, padding, &self.position(is_end), &mut self.buffer);
         self.advance((self.buffer.len() - before) as u64, checksum);
     }
 

@@ -121,7 +121,14 @@ impl WriterCell {
 
     /// Writes the queued batches, as far as there is space, and reports them as durable.
     fn write(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        while self.queue.refill(writer.group()) {
+        // Submitted batches and copies take turns, so that neither starves.
+        let mut has_copied = false;
+        loop {
+            let copies_first = !has_copied && writer.group().is_done() && writer.copy_forward()?;
+            has_copied = copies_first || !self.queue.refill(writer.group());
+            if has_copied && !copies_first && !writer.copy_forward()? {
+                break;
+            }
             if let Some(durable) = writer.write()? {
                 self.shared.publish(durable);
             }

@@ -75,7 +75,7 @@ impl Written {
         let header = BatchHeader { seq: self.seq, ..BatchHeader::default() };
         let position = BatchPosition { seed: self.segment.seed, offset: self.end, header };
         let mut bytes = Vec::new();
-        batch::encode(ops, padding, &position, &mut bytes);
+        batch::encode(&[batch::Section { log_op: None, ops: ops.to_vec() }], padding, &position, &mut bytes);
         let file = self.segment.file(&*SimulatedDisk::new(1).folder("/log")).unwrap();
         file.write_at(&bytes, self.end).unwrap();
         let body_at = self.end + HEADER_BYTES as u64;
@@ -147,7 +147,10 @@ fn in_parts_or_one_by_one_the_log_is_the_same() {
             let expected: Vec<Entry> = model.values().cloned().collect();
             assert!(read_all(&extents_one_by_one) == expected, "{seed} {number}");
             assert!(read_all(&extents) == expected, "{seed} {number}");
-            assert_eq!(extents.oldest_segment(), extents_one_by_one.oldest_segment(), "{seed} {number}");
+            let oldest = |extents: &Extents| {
+                extents.before(u64::MAX, u64::MAX).iter().map(|it| it.segment.header.seq).min()
+            };
+            assert_eq!(oldest(&extents), oldest(&extents_one_by_one), "{seed} {number}");
         }
     }
 }

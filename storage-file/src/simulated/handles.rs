@@ -87,6 +87,20 @@ impl Folder for SimulatedFolder {
         Ok(self.disk.folder(self.path.join(name)))
     }
 
+    fn folders(&self) -> io::Result<Vec<String>> {
+        let state = self.disk.state();
+        state.check(self.restarts)?;
+        let within = state.folders.keys().filter(|path| path.parent() == Some(&self.path));
+        Ok(within.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
+    }
+
+    fn remove_folder(&self, name: &str) -> io::Result<()> {
+        self.disk.operate(self.restarts, Operation::Name, |state| {
+            state.folders.remove(&self.path.join(name));
+            Ok(())
+        })
+    }
+
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         let mut state = self.disk.state();
         state.check(self.restarts)?;

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use consensus_api::{Entry, StartError, StorageError};
+use consensus_api::{Entry, GroupId, StartError, StorageError};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use crate::inspect::{Inspection, Part, Verdict};
+use crate::inspect::{Inspection, NO_GROUP, Part, Verdict};
 
 /// What to do with a log.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
@@ -38,6 +38,9 @@ pub enum Command {
         /// Each batch and each record in it, too.
         #[arg(long)]
         records: bool,
+        /// In the folder of a host: the group whose batches are shown.
+        #[arg(long, default_value_t = 0)]
+        group: u32,
         /// One JSON object a line instead of text.
         #[arg(long)]
         json: bool,
@@ -46,6 +49,9 @@ pub enum Command {
     Export {
         /// The folder of the log.
         folder: PathBuf,
+        /// In the folder of a host: the group whose entries are written.
+        #[arg(long, default_value_t = 0)]
+        group: u32,
     },
 }
 
@@ -55,10 +61,10 @@ impl Command {
     pub fn run(&self, program: &str) -> ExitCode {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
-            Self::Inspect { folder, batches, records, json } => {
-                inspect(folder, *batches || *records, *records, *json)
+            Self::Inspect { folder, batches, records, group, json } => {
+                inspect((folder, GroupId(*group)), *batches || *records, *records, *json)
             }
-            Self::Export { folder } => export(folder),
+            Self::Export { folder, group } => export(folder, GroupId(*group)),
         };
         match ended {
             Ok(()) => ExitCode::SUCCESS,
@@ -118,7 +124,8 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let verdict = read(&log)?;
     // A start does not verify each entry's own checksum; readers do.
-    read_entries(&log, &verdict, &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
+    let groups = verdict.groups().map(|(group, ..)| group);
+    read_entries(&log, (&verdict, groups), &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
     let told = print(&report::verdict(&verdict, json));
     match verdict.copied {
         Some(refusal) if !is_copy => Err(refusal.into()),
@@ -126,10 +133,15 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
     }
 }
 
-fn inspect(folder: &Path, batches: bool, records: bool, json: bool) -> Result<(), StartError> {
+fn inspect(
+    (folder, group): (&Path, GroupId),
+    batches: bool,
+    records: bool,
+    json: bool,
+) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let bar = bar_beside_lines(log.bytes()?, OF_BYTES);
-    log.walk(batches, |part| match part {
+    log.walk_group(group, batches, |part| match part {
         Part::Segment(segment) => print(&report::segment(&segment, json)),
         Part::Batch(batch) => {
             bar.inc(batch.bytes);
@@ -141,26 +153,29 @@ fn inspect(folder: &Path, batches: bool, records: bool, json: bool) -> Result<()
     })?;
     bar.finish_and_clear();
     // Verifies the rest, which also reports where and why a damaged log ends.
-    read(&log).map(drop)
+    let is_there = read(&log)?.groups().any(|(found, ..)| found == group);
+    if is_there { Ok(()) } else { Err(NO_GROUP.into()) }
 }
 
-fn export(folder: &Path) -> Result<(), StartError> {
+fn export(folder: &Path, group: GroupId) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let verdict = read(&log)?;
     let bar = bar_beside_lines(verdict.entries, OF_ENTRIES);
-    read_entries(&log, &verdict, &bar, |entry| print(&report::entry(entry)))
+    read_entries(&log, (&verdict, [group]), &bar, |entry| print(&report::entry(entry)))
 }
 
 fn read_entries(
     log: &Inspection,
-    verdict: &Verdict,
+    (verdict, groups): (&Verdict, impl IntoIterator<Item = GroupId>),
     bar: &ProgressBar,
     each: impl Fn(&Entry) -> Result<(), StorageError>,
 ) -> Result<(), StartError> {
-    log.entries(verdict, |entry| {
-        bar.inc(1);
-        each(&entry)
-    })?;
+    for group in groups {
+        log.entries_of(verdict, group, |entry| {
+            bar.inc(1);
+            each(&entry)
+        })?;
+    }
     bar.finish_and_clear();
     Ok(())
 }

@@ -1,13 +1,20 @@
 //! The output of the tool, as text and as JSON.
 
-use consensus_api::{Entry, Op, StorageError};
+use consensus_api::{Entry, GroupId, Op, StorageError};
 use serde_json::json;
 
-use crate::inspect::{BatchSummary, SegmentSummary, Verdict};
+use crate::inspect::{BatchSummary, SegmentSummary, Verdict, entries_in};
 
 pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     let (outline, store) = (&found.outline, found.store);
+    let groups = found.groups().filter(|(group, ..)| *group != GroupId::ZERO);
     if json {
+        let groups = groups.map(|(group, store, outline)| {
+            json!({
+                "group": group.0, "store": store.to_string(), "entries": entries_in(outline), "last": outline.last().0,
+                "compacted": outline.compacted.0,
+            })
+        });
         return json!({
             "clean": true, // a log that is not clean is refused
             "unfinished_batch": found.is_torn,
@@ -21,6 +28,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "snapshot": outline.snapshot.as_ref().map(|mark| mark.index.0),
             "watermark": outline.watermark.0,
             "notes": found.notes,
+            "groups": groups.collect::<Vec<_>>(),
         })
         .to_string();
     }
@@ -32,10 +40,14 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             ""
         },
         found.segments,
-        found.entries,
+        entries_in(outline),
         outline.last(),
         outline.compacted
     );
+    text.extend(groups.map(|(group, store, outline)| {
+        let (entries, last, compacted) = (entries_in(outline), outline.last(), outline.compacted);
+        format!("\ngroup {group}: store {store}, {entries} entries up to {last}, compacted up to {compacted}")
+    }));
     if found.is_torn {
         text.push_str(
             "\na batch at its end was being written; it was never acknowledged, and is not part of the log",

@@ -6,21 +6,24 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use consensus_api::{LogSummary, StorageError, StoreId};
+use consensus_api::mutation::mutated;
+use consensus_api::{StorageError, StoreId, WriteSeq};
 
+use super::cleaning::Cleaning;
 use super::turnover::{Seal, begin};
 use super::{Mark, PACED_BYTES_MIN, Writer};
 use crate::batch::{BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::contents::Contents;
 use crate::disk::{File, Folder};
-use crate::group::Group;
 use crate::io_thread::IoThread;
+use crate::logs::Logs;
 use crate::operation::Seed;
 use crate::recovery::LastSegment;
 use crate::recycled::Recycled;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::shared::{Shared, lock};
 use crate::spare::{self, Allocation, Spare};
+use crate::write_group::WriteGroup;
 
 /// The length of the first segment after a start: short, so that the start need not wait until a whole one is filled.
 const FIRST_BYTES: u64 = 1 << 20;
@@ -39,11 +42,11 @@ pub(crate) struct Resources {
     /// Segment files kept for reuse, until something else needs their space.
     pub(crate) recycled: Arc<Recycled>,
     pub(crate) segment_bytes: u64,
+    pub(crate) shared_segments_max: u64,
 }
 
 pub(crate) struct Found {
     pub(crate) store: StoreId,
-    pub(crate) outline: LogSummary,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     pub(crate) last: LastSegment,
     /// The segment after the last, if a spare was ready.
@@ -75,8 +78,9 @@ struct Successor {
 
 impl Writer {
     pub(crate) fn start(resources: Resources, found: Found) -> Result<Self, StorageError> {
-        let Resources { folder, shared, background, spares, recycled, segment_bytes } = resources;
-        let Found { store, outline, segments, last, spare } = found;
+        let Resources { folder, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
+            resources;
+        let Found { store, segments, last, spare } = found;
         let spare_can_wait = segment_bytes >= PACED_BYTES_MIN && !spares.is_inline();
         let spare =
             Spare::new(folder.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
@@ -90,14 +94,16 @@ impl Writer {
             spare,
             starts_until: spare_can_wait.then(|| Instant::now() + START),
             segment_bytes,
-            outline,
+            shared_segments_max,
+            cleaning: Cleaning::default(),
+            last_written: WriteSeq(0),
             segments: Arc::new(Mutex::new(segments)),
             segment: last.segment.clone(),
             file,
             capacity: last.end,
             is_fresh: false,
             end: last.end,
-            group: Group::default(),
+            group: WriteGroup::default(),
             run: 0..0,
             buffer: Vec::new(),
             placed: Vec::new(),
@@ -141,7 +147,11 @@ impl Writer {
         let first_bytes = self.segment_bytes.min(FIRST_BYTES);
         let oldest = lock(&self.segments).front().map_or(0, |oldest| oldest.header.seq);
         // If a snapshot has taken the place of missing segments, only the head of a new one records that.
-        let is_whole = oldest <= last.oldest_needed;
+        let mut is_whole = oldest <= last.oldest_needed;
+        // A crash may have torn off its head. Then only older segments have the votes, and a new head must repeat them.
+        is_whole &= last.has_operations
+            || self.shared.logs().head().is_empty()
+            || mutated("file/segment-without-its-head");
         let replaces = self.replaces_safely()?;
         if is_whole && !replaces && self.is_resumable(last) {
             return self.resume(last);
@@ -157,7 +167,7 @@ impl Writer {
 
     /// Whether the last segment has a head, batches of this version, no torn end, and room.
     fn is_resumable(&self, last: &LastSegment) -> bool {
-        let is_current = last.segment.header.version == segment::FORMAT_VERSION;
+        let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
         let has_room = last.end + self.kept_bytes() + super::MARK_BYTES <= last.capacity;
         last.end > segment::HEADER_BYTES && is_current && !last.is_torn && has_room
     }
@@ -227,6 +237,7 @@ impl Writer {
         let allocation = Allocation::begin(folder, before.seq, bytes, None)?.fill(folder, || bytes)?;
         let (oldest_needed, first_batch) = (self.oldest_needed(), last.next_batch);
         let begun = begin(folder, allocation.file().clone(), |salt, prepared_bytes| SegmentHeader {
+            version: self.format_version(),
             salt,
             prepared_bytes,
             first_batch,
@@ -264,12 +275,14 @@ impl Writer {
         self.unsealed = segments.back().map(|prev| Seal::again(prev, &segment.header));
         segments.push_back(segment.clone());
         drop(segments);
-        let mut outline = self.outline.clone();
-        let mut extents = self.shared.extents();
-        extents.forget(seq);
-        contents.replay(&segment, &mut outline, &mut extents);
-        drop(extents);
-        debug_assert_eq!(outline, self.outline, "the copy holds what the original held");
+        let mut logs = self.shared.logs();
+        let outlines =
+            |logs: &Logs| logs.iter().map(|(id, log)| (id, log.outline.clone())).collect::<Vec<_>>();
+        let before = cfg!(debug_assertions).then(|| outlines(&logs));
+        logs.forget(seq);
+        contents.replay(&segment, &mut logs);
+        debug_assert_eq!(Some(outlines(&logs)), before, "the copy holds what the original held");
+        drop(logs);
         self.shared.set_seed(segment.seed);
         self.capacity = segment.header.prepared_bytes;
         self.end = bytes;

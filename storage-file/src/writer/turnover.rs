@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use consensus_api::{LogSummary, Op, StorageError, StoreId};
+use consensus_api::{StorageError, StoreId};
 
 use super::Writer;
 use crate::batch::{self, BatchHeader, HEADER_BYTES};
@@ -22,7 +23,6 @@ pub(super) fn begin(
     header: impl FnOnce(u64, u64) -> SegmentHeader,
 ) -> io::Result<(Arc<Segment>, Vec<u8>)> {
     let header = header(folder.random()? as u64, file.size()?);
-    let header = SegmentHeader { version: segment::FORMAT_VERSION, ..header };
     let (page, checksum) = header.encode();
     let path = folder.path().join(segment::file_name(header.seq));
     Ok((Arc::new(Segment::new(header, checksum, path, file)), page))
@@ -33,6 +33,7 @@ pub(crate) fn create_first(folder: &dyn Folder, store: StoreId) -> Result<(), St
     let file = spare::prepare(folder, 1, segment::HEADER_BYTES)?;
     let write = || {
         let (_, page) = begin(folder, file.clone(), |salt, prepared_bytes| SegmentHeader {
+            version: segment::FORMAT_VERSION,
             store,
             seq: 1,
             salt,
@@ -92,6 +93,7 @@ impl Writer {
         let oldest_needed = self.oldest_needed();
         let seq = self.segment.header.seq + 1;
         let (segment, page) = begin(&*self.folder, file.clone(), |salt, prepared_bytes| SegmentHeader {
+            version: self.format_version(),
             store: self.store,
             seq,
             salt,
@@ -100,7 +102,6 @@ impl Writer {
             prev_last_batch,
             first_batch: self.next_batch,
             oldest_needed,
-            ..SegmentHeader::default()
         })
         .map_err(StorageError::io("cannot begin a segment in", self.folder.path()))?;
         self.unsealed = Some(Seal::new(&self.segment, self.end, self.next_batch, false));
@@ -112,7 +113,7 @@ impl Writer {
         self.buffer = page;
         self.oldest_claimed = oldest_needed;
         self.removable = Some(oldest_needed);
-        let head = head(&self.outline);
+        let head = self.shared.logs().head();
         if !head.is_empty() {
             let bytes = batch::encoded_len(&head) as u64;
             if !self.fits(bytes) && !self.extend(bytes)? {
@@ -121,6 +122,7 @@ impl Writer {
             self.encode(&head, 0, false);
         }
         self.is_fresh = true;
+        self.cleaning.is_due = true;
         self.spare.set_lacking(false);
         let mut segments = lock(&self.segments);
         segments.push_back(self.segment.clone());
@@ -128,6 +130,15 @@ impl Writer {
         drop(segments);
         self.spare.request(seq + 1, self.wanted_of_next());
         Ok(())
+    }
+
+    /// The version of a segment that is begun now. A program from before groups can open a folder that never had any.
+    pub(super) fn format_version(&self) -> u16 {
+        if self.shared.logs().is_shared() {
+            segment::FORMAT_VERSION_OF_GROUPS
+        } else {
+            segment::FORMAT_VERSION
+        }
     }
 
     /// Does what had to wait for a sync of the segment.
@@ -162,7 +173,9 @@ impl Writer {
 
     /// The oldest segment that may hold a live entry. The group being written is not in the index yet, so its segment counts too.
     pub(super) fn oldest_needed(&self) -> u64 {
-        let oldest = self.shared.extents().oldest_segment();
+        let segments = lock(&self.segments);
+        let oldest =
+            segments.iter().find(|segment| segment.extents.load(Relaxed) > 0).map(|it| it.header.seq);
         oldest.map_or(self.group_began_in, |oldest| oldest.min(self.group_began_in))
     }
 
@@ -223,18 +236,4 @@ impl Writer {
             }
         });
     }
-}
-
-/// The state that each segment repeats, so that older ones can be removed.
-fn head(outline: &LogSummary) -> Vec<Op> {
-    let mut ops = Vec::new();
-    ops.extend(outline.hard_state.clone().map(Op::HardState));
-    ops.extend(outline.snapshot.clone().map(Op::SnapshotMark));
-    if outline.compacted.0 > 0 {
-        ops.push(Op::Compact { upto: outline.compacted, generation: outline.compacted_generation });
-    }
-    if outline.watermark.0 > 0 {
-        ops.push(Op::Watermark(outline.watermark));
-    }
-    ops
 }

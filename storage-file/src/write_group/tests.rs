@@ -6,8 +6,8 @@ use consensus_api::{
     SnapshotMark, WriteSeq,
 };
 
-use super::{Encoded, Group};
-use crate::batch::{self, BatchHeader, BatchPosition};
+use super::{Encoded, WriteGroup};
+use crate::batch::{self, BatchHeader, BatchPosition, Section};
 use crate::operation::Seed;
 
 fn position(seed: Seed, offset: u64) -> BatchPosition {
@@ -49,16 +49,21 @@ fn batches() -> Vec<Batch> {
 fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
     let (first, second) = (Seed::of(1), Seed::of(2));
     for encoded_for in [first, second] {
-        let mut group = Group::default();
+        let mut group = WriteGroup::default();
         for (number, batch) in (0..).zip(&batches()) {
-            group.push(WriteSeq(number), batch, encoded_for);
+            group.push(WriteSeq(number), None, batch, encoded_for);
         }
         // Back and forth: a batch may have been sealed for a segment into which it did not fit.
         for (seed, offset) in [(first, 4096), (second, 8192), (first, 12_288)] {
             for (number, batch) in batches().iter().enumerate().filter(|(_, batch)| !batch.is_empty()) {
                 let mut expected = Vec::new();
                 let position = position(seed, offset);
-                let checksum = batch::encode(batch.ops(), 0, &position, &mut expected);
+                let checksum = batch::encode(
+                    &[Section { log_op: None, ops: batch.ops().to_vec() }],
+                    0,
+                    &position,
+                    &mut expected,
+                );
                 assert_eq!(group.seal(number, &position), checksum, "{number}");
                 let range = group.batches()[number].start..group.batches()[number].end;
                 assert!(group.bytes()[range] == expected, "{number}: the bytes differ");
@@ -69,11 +74,11 @@ fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
 
 #[test]
 fn a_group_tells_which_of_its_batches_wait_and_is_used_again() {
-    let mut group = Group::default();
+    let mut group = WriteGroup::default();
     assert!(group.is_done(), "there is nothing to write");
     for round in 0..2 {
         for (number, batch) in (0..).zip(&batches()) {
-            group.push(WriteSeq(number), batch, Seed::of(round));
+            group.push(WriteSeq(number), None, batch, Seed::of(round));
         }
         let are_empty: Vec<_> = group.batches().iter().map(Encoded::is_empty).collect();
         assert_eq!(are_empty, [false, true, false, false]);

@@ -1,13 +1,13 @@
-//! A group: submitted batches, encoded as they will be written.
+//! [`WriteGroup`]: submitted batches, encoded as they will be written, with one write and one sync.
 //!
 //! The submitting thread encodes each batch, because the entries are in its processor's cache. So the log's thread, which has a sync
 //! under way meanwhile, need not fetch them. It only adds the header with the batch's position. If the log has moved on to another
-//! segment by then, it recomputes the checksums of the operations ([`Group::seal`]).
+//! segment by then, it recomputes the checksums of the operations ([`WriteGroup::seal`]).
 
 use consensus_api::{Batch, WriteSeq};
 
 use crate::batch::{self, BatchPosition, Body, HEADER_BYTES};
-use crate::operation::Seed;
+use crate::operation::{LogOp, Seed};
 use crate::parts::{self, Part};
 
 /// A larger buffer, left by a huge group, is shrunk.
@@ -15,7 +15,7 @@ const BUFFER_KEPT_BYTES: usize = 1 << 20;
 
 /// Batches for one write, encoded in the order in which they will be in the segment.
 #[derive(Default)]
-pub(crate) struct Group {
+pub(crate) struct WriteGroup {
     bytes: Vec<u8>,
     parts: Vec<Part>,
     batches: Vec<Encoded>,
@@ -42,13 +42,17 @@ impl Encoded {
     }
 }
 
-impl Group {
-    /// Encodes a batch at the end, for a segment with this seed. Its header stays blank.
-    pub(crate) fn push(&mut self, seq: WriteSeq, batch: &Batch, seed: Seed) {
+impl WriteGroup {
+    /// Encodes a batch at the end, for a segment with this seed. `log_op` precedes its operations. Its header stays blank.
+    pub(crate) fn push(&mut self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let (start, first_part) = (self.bytes.len(), self.parts.len());
         let mut body = Body::default();
-        if !batch.is_empty() {
+        if !batch.is_empty() || log_op.is_some() {
             self.bytes.resize(start + HEADER_BYTES, 0);
+            if let Some(log_op) = log_op {
+                body.push_log_op(log_op, seed, &mut self.bytes);
+                self.parts.push(Part::Log(log_op));
+            }
             let mut ops = batch.ops();
             while !ops.is_empty() {
                 let at = self.bytes.len();

@@ -1,0 +1,98 @@
+//! [`GroupLog`]: one group's part of the shared log.
+
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use consensus_api::{Batch, Identity, LogStorage, Recovered, Room, SnapshotStorage, StorageError, WriteSeq};
+
+use super::snapshots::{self, GroupSnapshots};
+use super::tickets::{Progress, SharedLog, Waiter};
+use crate::log::refusal;
+use crate::operation::LogId;
+use crate::reader::FileReader;
+
+/// The log of one group in [`FileLogs`](crate::FileLogs).
+pub struct GroupLog {
+    shared: Arc<SharedLog>,
+    id: LogId,
+    progress: Arc<Progress>,
+    reported: WriteSeq,
+    /// A batch was refused, so no later one may be written.
+    is_poisoned: bool,
+}
+
+impl GroupLog {
+    pub(super) const fn new(shared: Arc<SharedLog>, id: LogId, progress: Arc<Progress>) -> Self {
+        Self { shared, id, progress, reported: WriteSeq(0), is_poisoned: false }
+    }
+
+    fn check(&self) -> Result<(), StorageError> {
+        if self.is_poisoned { Err(StorageError::Poisoned) } else { self.shared.check() }
+    }
+}
+
+impl LogStorage for GroupLog {
+    type Reader = FileReader;
+
+    fn attach(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
+        snapshots::remove_leftovers(&self.shared, self.id)?;
+        let outline = self.shared.log.resources.shared.logs().get(self.id).map(|log| log.outline.clone());
+        Ok(Recovered {
+            store: self.id.store(self.shared.store),
+            outline: outline.unwrap_or_default(),
+            is_substitute: self.shared.is_substitute,
+            notes: Vec::new(),
+        })
+    }
+
+    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
+        self.check()?;
+        if let Some(what) = refusal(&batch) {
+            self.is_poisoned = true;
+            return Err(StorageError::Unsupported { what });
+        }
+        self.shared.submit(self.id.selection(), &batch, Waiter::Group(self.progress.clone(), seq));
+        Ok(())
+    }
+
+    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        if self.progress.durable() == self.reported {
+            self.progress.waker.register(cx.waker());
+        }
+        self.check()?;
+        let durable = self.progress.durable();
+        if std::mem::replace(&mut self.reported, durable) == durable {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(durable))
+        }
+    }
+
+    fn room(&self) -> Room {
+        self.shared.room()
+    }
+
+    fn reader(&self) -> FileReader {
+        FileReader { log: self.id, ..self.shared.log.reader() }
+    }
+
+    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
+        if self.id == LogId::FIRST {
+            return self.shared.log.snapshots();
+        }
+        Box::new(GroupSnapshots { shared: self.shared.clone(), id: self.id })
+    }
+}
+
+impl Drop for GroupLog {
+    fn drop(&mut self) {
+        self.progress.close();
+    }
+}
+
+impl fmt::Debug for GroupLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupLog").field("group", &self.id.group).finish_non_exhaustive()
+    }
+}

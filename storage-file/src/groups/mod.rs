@@ -1,0 +1,199 @@
+//! [`FileLogs`]: the logs of many groups in one folder, with one writer and one sync for all that queued.
+//!
+//! Every batch gets a *ticket*, its number in the order of the shared log. The writer reports tickets as durable, to one task. That task
+//! tells the groups, so a sync costs one wake-up between threads however many groups it serves.
+
+mod group_log;
+mod snapshots;
+mod tickets;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+
+use consensus_api::{
+    Batch, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, RecoveredGroups, StorageError,
+};
+use futures::channel::oneshot;
+
+pub use self::group_log::GroupLog;
+#[cfg(feature = "tool")]
+pub(crate) use self::snapshots::folder_name;
+use self::tickets::{Progress, SharedLog, Waiter};
+use crate::config::FileLogConfig;
+use crate::disk::Folder;
+use crate::log::{FileLog, NOT_ATTACHED};
+use crate::operation::{LogId, LogOp};
+
+/// The durable logs of all groups of a host, in one folder.
+///
+/// The folder of a [`FileLog`] opens as that of a host with group 0. As long as no other group was started in it, it stays one that a
+/// `FileLog` opens, too.
+///
+/// The groups share their trouble: a failed sync, damage or a full disk concerns all of them. With two disks, run two hosts.
+pub struct FileLogs {
+    shared: Arc<SharedLog>,
+    /// The number of each group's log, and its progress while it is open or being written.
+    logs: BTreeMap<GroupId, (u64, Weak<Progress>)>,
+    /// How many logs were removed, or are being removed.
+    removals: u64,
+    is_attached: bool,
+}
+
+impl FileLogs {
+    /// Opens the logs in the folder `path`, which is created if missing, and locks it.
+    ///
+    /// # Errors
+    /// As [`FileLog::open`].
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        Self::open_with_config(path, FileLogConfig::default())
+    }
+
+    /// Like [`open`](Self::open), with options.
+    ///
+    /// # Errors
+    /// As [`FileLog::open_with_config`].
+    pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
+        FileLog::open_with_config(path, config).map(Self::around)
+    }
+
+    /// Like [`open_with_config`](Self::open_with_config), on any file layer.
+    ///
+    /// # Errors
+    /// As [`FileLog::open_with_config`].
+    pub fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
+        FileLog::open_in_with_config(folder, config).map(Self::around)
+    }
+
+    fn around(log: FileLog) -> Self {
+        Self { shared: Arc::new(SharedLog::new(log)), logs: BTreeMap::new(), removals: 0, is_attached: false }
+    }
+
+    /// Refuses unless the log of this group may be opened or removed.
+    fn check_closed(&self, group: GroupId) -> Result<(), StorageError> {
+        if !self.is_attached {
+            return Err(NOT_ATTACHED);
+        }
+        self.shared.check()?;
+        if self.progress(group).is_some_and(|progress| progress.is_open()) {
+            return Err(StorageError::Unsupported {
+                what: "the log of this group is open; stop the group first",
+            });
+        }
+        Ok(())
+    }
+
+    fn progress(&self, group: GroupId) -> Option<Arc<Progress>> {
+        self.logs.get(&group)?.1.upgrade()
+    }
+
+    fn wake_all(&self) {
+        self.logs
+            .values()
+            .filter_map(|(_, progress)| progress.upgrade())
+            .for_each(|progress| progress.wake());
+    }
+
+    fn begin_removal(&mut self, group: GroupId, done: oneshot::Sender<()>) -> Result<(), StorageError> {
+        self.check_closed(group)?;
+        if group == GroupId::ZERO {
+            return Err(StorageError::Unsupported {
+                what: "the log of group 0 is removed only with its folder",
+            });
+        }
+        let removed = self.logs.remove(&group).map(|(number, _)| LogId { group, number });
+        self.removals += u64::from(removed.is_some());
+        // Without a log it still waits for an earlier removal.
+        let log_op = removed.map(|_| LogOp::Remove { group, removals: self.removals });
+        self.shared.submit(log_op, &Batch::new(), Waiter::Removal(removed, done));
+        Ok(())
+    }
+}
+
+impl GroupStorage for FileLogs {
+    type Log = GroupLog;
+
+    fn engine(&self) -> Result<Option<String>, StorageError> {
+        self.shared.log.engine()
+    }
+
+    fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
+        let once = StorageError::Unsupported { what: "a log can be attached only once" };
+        let shared = Arc::get_mut(&mut self.shared).ok_or(once)?;
+        let recovered = shared.log.attach_logs(identity, true)?;
+        (shared.store, shared.is_substitute) = (recovered.store, recovered.is_substitute);
+        let logs = shared.log.resources.shared.logs();
+        let found = logs.iter().filter(|(id, _)| {
+            *id != LogId::FIRST || recovered.outline != consensus_api::LogSummary::default()
+        });
+        self.logs = found.map(|(id, _)| (id.group, (id.number, Weak::new()))).collect();
+        self.removals = logs.removals();
+        drop(logs);
+        snapshots::find(shared)?;
+        self.is_attached = true;
+        Ok(RecoveredGroups { store: recovered.store, notes: recovered.notes })
+    }
+
+    fn groups(&self) -> Vec<GroupId> {
+        self.logs.keys().copied().collect()
+    }
+
+    fn log(&mut self, group: GroupId) -> Result<GroupLog, StorageError> {
+        self.check_closed(group)?;
+        if self.progress(group).is_some() {
+            // The log is described by what was written, so the last batches of its earlier owner must be.
+            self.shared.write_now()?;
+        }
+        let known = self.logs.get(&group).map(|(number, _)| *number);
+        // The id follows from this number. So it is the same after a crash, even if nothing of the log was written before.
+        let number = if group == GroupId::ZERO { 0 } else { known.unwrap_or(self.removals) };
+        let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
+        if known.is_none() {
+            self.shared.submit(id.selection(), &Batch::new(), Waiter::None);
+        }
+        self.logs.insert(group, (number, Arc::downgrade(&progress)));
+        Ok(GroupLog::new(self.shared.clone(), id, progress))
+    }
+
+    fn remove(&mut self, group: GroupId) -> LogRemoval {
+        let (done, removed) = oneshot::channel();
+        let begun = self.begin_removal(group, done);
+        Box::pin(async move {
+            begun?;
+            removed.await.map_err(|_| StorageError::Poisoned)
+        })
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+        self.shared.check()?;
+        self.shared.begin_writing(cx.waker());
+        let writer = &self.shared.log.resources.shared;
+        while let Poll::Ready(durable) = writer.poll(cx) {
+            match durable {
+                Ok(ticket) => self.shared.report(ticket),
+                Err(error) => {
+                    self.shared.fail(error.clone());
+                    self.wake_all();
+                    return Err(error);
+                }
+            }
+        }
+        if self.shared.set_room(writer.room()) {
+            self.wake_all();
+        }
+        writer.take_overdue(overdue);
+        Ok(())
+    }
+}
+
+impl fmt::Debug for FileLogs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = self.shared.log.resources.folder.path();
+        f.debug_struct("FileLogs")
+            .field("path", &path)
+            .field("groups", &self.logs.len())
+            .finish_non_exhaustive()
+    }
+}

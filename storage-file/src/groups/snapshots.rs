@@ -1,0 +1,115 @@
+//! [`GroupSnapshots`]: the snapshots of a group other than 0, in `snapshots/<group>-<store id>/`.
+//!
+//! The folder is created with the first snapshot: creating one takes a sync, and many groups never need it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use consensus_api::{
+    Delivery, GroupId, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId,
+};
+use futures::channel::oneshot;
+
+use super::tickets::SharedLog;
+use crate::disk::Folder;
+use crate::operation::LogId;
+use crate::shared::lock;
+use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
+
+pub(super) struct GroupSnapshots {
+    pub(super) shared: Arc<SharedLog>,
+    pub(super) id: LogId,
+}
+
+impl GroupSnapshots {
+    fn files(&self) -> FileSnapshots {
+        lock(&self.shared.with_snapshots).insert(self.id);
+        FileSnapshots { home: home(&self.shared, self.id), ..self.shared.log.file_snapshots() }
+    }
+}
+
+#[async_trait]
+impl SnapshotStorage for GroupSnapshots {
+    async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        self.files().begin(mark).await
+    }
+
+    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        self.files().receive(delivery).await
+    }
+
+    async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        if !lock(&self.shared.with_snapshots).contains(&self.id) {
+            return Ok(None);
+        }
+        self.files().latest().await
+    }
+}
+
+/// The name of the folder of a log's snapshots, in the storage with this id.
+pub(crate) fn folder_name(id: LogId, store: StoreId) -> String {
+    format!("{}-{}", id.group, id.store(store))
+}
+
+/// The log that a folder of this name belongs to, if it is one of this storage.
+fn owner(name: &str, store: StoreId) -> Option<LogId> {
+    let (group, of_log) = name.split_once('-')?;
+    let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
+    (id.group == GroupId(group.parse().ok()?)).then_some(id)
+}
+
+fn home(shared: &SharedLog, id: LogId) -> SnapshotFolder {
+    SnapshotFolder {
+        root: shared.log.resources.folder.clone(),
+        of_group: Some(folder_name(id, shared.store)),
+    }
+}
+
+/// Finds the folders of snapshots, and removes those of removed logs, which a crash has left.
+pub(super) fn find(shared: &SharedLog) -> Result<(), StorageError> {
+    let root = &*shared.log.resources.folder;
+    let names = root.folder(FOLDER).and_then(|folder| folder.folders());
+    let names = names.map_err(StorageError::io("cannot list", root.path().join(FOLDER)))?;
+    let logs = shared.log.resources.shared.logs();
+    let found = names.iter().filter_map(|name| owner(name, shared.store));
+    let (removed, kept): (BTreeSet<_>, _) =
+        found.partition(|id| logs.get(*id).is_none() && id.number < logs.removals());
+    drop(logs);
+    *lock(&shared.with_snapshots) = kept;
+    for name in removed.into_iter().map(|id| folder_name(id, shared.store)) {
+        remove_folder(root, &name)
+            .map_err(StorageError::io("cannot remove", root.path().join(FOLDER).join(name)))?;
+    }
+    Ok(())
+}
+
+/// Removes the unfinished snapshots of a log.
+pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), StorageError> {
+    if !lock(&shared.with_snapshots).contains(&id) {
+        return Ok(());
+    }
+    snapshots::remove_leftovers_in(&*home(shared, id).open()?)
+}
+
+/// Removes the snapshots of a removed log in the background, and tells `done`.
+pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
+    let name =
+        id.filter(|id| lock(&shared.with_snapshots).remove(id)).map(|id| folder_name(id, shared.store));
+    let root = shared.log.resources.folder.clone();
+    shared.log.resources.background.post(move || {
+        if let Some(Err(error)) = name.map(|name| remove_folder(&*root, &name)) {
+            tracing::warn!(%error, "cannot remove the snapshots of a removed group; the next start tries again");
+        }
+        // The caller may be gone.
+        let _ = done.send(());
+    });
+}
+
+fn remove_folder(root: &dyn Folder, name: &str) -> io::Result<()> {
+    let parent = root.folder(FOLDER)?;
+    let folder = parent.folder(name)?;
+    folder.list()?.iter().try_for_each(|file| folder.remove(file))?;
+    parent.remove_folder(name)
+}

@@ -1,0 +1,172 @@
+//! [`SharedLog`]: the log in files that all groups write to, and who waits for each batch in it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Waker;
+
+use consensus_api::mutation::mutated;
+use consensus_api::{Batch, Room, StorageError, StoreId, WriteSeq};
+use futures::channel::oneshot;
+use futures::task::AtomicWaker;
+
+use super::snapshots;
+use crate::log::{FileLog, NOT_ATTACHED};
+use crate::operation::{LogId, LogOp};
+use crate::shared::lock;
+
+pub(super) struct SharedLog {
+    pub(super) log: FileLog,
+    pub(super) store: StoreId,
+    pub(super) is_substitute: bool,
+    /// The logs that have a folder of snapshots.
+    pub(super) with_snapshots: Mutex<BTreeSet<LogId>>,
+    tickets: Mutex<Tickets>,
+    room: AtomicU8,
+    failure: OnceLock<StorageError>,
+}
+
+#[derive(Default)]
+struct Tickets {
+    /// The last one given out.
+    last: WriteSeq,
+    /// One for each of the last tickets.
+    waiters: VecDeque<Waiter>,
+    /// Whether the writer has yet to be told of a batch.
+    has_news: bool,
+    /// The task that tells it.
+    waker: Option<Waker>,
+}
+
+/// Who waits for a batch.
+pub(super) enum Waiter {
+    None,
+    /// A group, which knows the batch by this number.
+    Group(Arc<Progress>, WriteSeq),
+    /// The caller who removes this log, if there was one.
+    Removal(Option<LogId>, oneshot::Sender<()>),
+}
+
+/// How far one group's batches are durable.
+pub(super) struct Progress {
+    durable: AtomicU64,
+    is_open: AtomicBool,
+    pub(super) waker: AtomicWaker,
+}
+
+impl Progress {
+    pub(super) const fn open() -> Self {
+        Self { durable: AtomicU64::new(0), is_open: AtomicBool::new(true), waker: AtomicWaker::new() }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    pub(super) fn close(&self) {
+        self.is_open.store(false, Ordering::Release);
+    }
+
+    pub(super) fn durable(&self) -> WriteSeq {
+        WriteSeq(self.durable.load(Ordering::Acquire))
+    }
+
+    pub(super) fn wake(&self) {
+        self.waker.wake();
+    }
+}
+
+const ROOMS: [Room; 3] = [Room::Ample, Room::Scarce, Room::Spent];
+
+impl SharedLog {
+    pub(super) fn new(log: FileLog) -> Self {
+        Self {
+            log,
+            store: StoreId::default(),
+            is_substitute: false,
+            with_snapshots: Mutex::default(),
+            tickets: Mutex::default(),
+            room: AtomicU8::new(Room::Ample as u8),
+            failure: OnceLock::new(),
+        }
+    }
+
+    /// Queues a batch. The writer is not woken yet: the batches of other groups may follow in the same turn of the runtime.
+    pub(super) fn submit(&self, log_op: Option<LogOp>, batch: &Batch, waiter: Waiter) {
+        let mut tickets = lock(&self.tickets);
+        tickets.last.0 += 1;
+        self.log.queue.push(tickets.last, log_op, batch, self.log.resources.shared.seed());
+        tickets.waiters.push_back(waiter);
+        tickets.has_news = true;
+        let waker = tickets.waker.take();
+        drop(tickets);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Has the queued batches written. The next one wakes `task`.
+    pub(super) fn begin_writing(&self, task: &Waker) {
+        let mut tickets = lock(&self.tickets);
+        tickets.waker.get_or_insert_with(|| task.clone()).clone_from(task);
+        let has_news = std::mem::take(&mut tickets.has_news);
+        drop(tickets);
+        match &self.log.writer_thread {
+            Some(writer) if writer.is_inline() => writer.write(),
+            Some(_) if has_news => self.log.queue.wake_for_batches(),
+            _ => {}
+        }
+    }
+
+    /// Writes the queued batches in this thread.
+    pub(super) fn write_now(&self) -> Result<(), StorageError> {
+        let last = lock(&self.tickets).last;
+        self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_beside_thread();
+        if self.log.resources.shared.has_written(last)? {
+            return Ok(());
+        }
+        Err(StorageError::Full { path: self.log.resources.folder.path().to_owned() })
+    }
+
+    /// Tells the waiters of all tickets up to this one.
+    pub(super) fn report(&self, durable: WriteSeq) {
+        let mut tickets = lock(&self.tickets);
+        let mut later = (tickets.last.0 - durable.0) as usize;
+        if mutated("file/all-groups-told-durable") {
+            later = 0;
+        }
+        let count = tickets.waiters.len().saturating_sub(later);
+        let served: Vec<Waiter> = tickets.waiters.drain(..count).collect();
+        drop(tickets);
+        for waiter in served {
+            match waiter {
+                Waiter::None => {}
+                Waiter::Group(progress, seq) => {
+                    progress.durable.store(seq.0, Ordering::Release);
+                    progress.wake();
+                }
+                Waiter::Removal(id, done) => snapshots::remove(self, id, done),
+            }
+        }
+    }
+
+    /// From now on every call fails.
+    pub(super) fn fail(&self, error: StorageError) {
+        self.failure.get_or_init(|| error);
+        lock(&self.tickets).waiters.clear();
+    }
+
+    /// The failure, if there was one. Every group gets its words.
+    pub(super) fn check(&self) -> Result<(), StorageError> {
+        self.failure.get().map_or(Ok(()), |failure| Err(failure.clone()))
+    }
+
+    pub(super) fn room(&self) -> Room {
+        ROOMS[usize::from(self.room.load(Ordering::Relaxed))]
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set_room(&self, room: Room) -> bool {
+        self.room.swap(room as u8, Ordering::Relaxed) != room as u8
+    }
+}
