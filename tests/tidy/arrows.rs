@@ -6,7 +6,7 @@ use crate::assert_none;
 use crate::tree::{Source, files, packages};
 
 /// A package, what of ours it may use, and what of ours its tests may use besides.
-const ARROWS: [(&str, &[&str], &[&str]); 14] = [
+const ARROWS: [(&str, &[&str], &[&str]); 16] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -26,6 +26,16 @@ const ARROWS: [(&str, &[&str], &[&str]); 14] = [
         &["quorate", "quorate-paxos", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-discovery", &["quorate-consensus-api", "quorate-credentials", "quorate-node"], &["quorate"]),
+    (
+        "quorate-partitions",
+        &["quorate-consensus-api", "quorate-node"],
+        &["quorate", "quorate-storage-file", "quorate-testkit"],
+    ),
+    (
+        "quorate-transactions",
+        &["quorate-consensus-api", "quorate-node", "quorate-partitions"],
+        &["quorate", "quorate-storage-file", "quorate-testkit"],
+    ),
     ("quorate-status-page", &["quorate-consensus-api", "quorate-node"], &[]),
     ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
     (
@@ -45,7 +55,7 @@ const ARROWS: [(&str, &[&str], &[&str]); 14] = [
 ];
 
 /// Programs, tests and measurements: no crate builds on them, so they may use all of ours.
-const LEAVES: [&str; 8] = [
+const LEAVES: [&str; 9] = [
     "quorate-tests",
     "benches",
     "examples",
@@ -54,6 +64,7 @@ const LEAVES: [&str; 8] = [
     "quorate-etcd",
     "http-service",
     "disk-state",
+    "bank",
 ];
 
 fn name(value: &Value) -> &str {

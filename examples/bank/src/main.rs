@@ -1,0 +1,3 @@
+//! Transfers between accounts in 16 partitions.
+
+fn main() {}

@@ -1,0 +1,1 @@
+//! One state over many consensus groups.
