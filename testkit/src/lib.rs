@@ -3,6 +3,7 @@
 //! * [`simulator`]: a whole cluster of real replicas in one thread, in virtual time, on a network, disks and clocks
 //!   with faults. One seed gives one run, to the last byte; a failing one is replayed by its seed. A
 //!   [`Workload`](simulator::Workload) runs a state machine of yours on it.
+//! * [`hosts`]: processes with many groups on one disk, under the same faults. It runs the real host, and async code of yours on it.
 //! * [`checkers`]: one file per property. They check every step, and the whole history at the end.
 //! * [`protocol`]: a few engines without nodes. The test controls every packet, write and clock: for tests of a
 //!   protocol, incident by incident.
@@ -29,6 +30,7 @@
 pub mod checkers;
 mod cluster;
 pub mod conformance;
+pub mod hosts;
 pub mod linearizability;
 mod model;
 pub mod protocol;

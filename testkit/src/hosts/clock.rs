@@ -1,0 +1,115 @@
+//! [`SimulatedClock`]: the clocks of one process, in virtual time.
+
+use std::fmt;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+
+use super::agenda::{Agenda, Event, Shared, Slot};
+use super::executor::Turn;
+use crate::Random;
+
+/// The true wall time at which every simulation begins.
+pub const WALL_START: LogTime = LogTime(1_800_000_000_000);
+const MILLION: u128 = 1_000_000;
+
+/// How wrong a machine's wall clock is, and how wrong it says that it may be.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Wall {
+    pub(super) skew_millis: i64,
+    pub(super) bound: Option<Duration>,
+}
+
+/// A monotonic clock with a start and a pace of its own, and a wall clock that may be wrong.
+#[derive(Clone)]
+pub struct SimulatedClock {
+    agenda: Shared<Agenda>,
+    wall: Shared<Wall>,
+    turn: Shared<Turn>,
+    start: Time,
+    /// How far it advances while true time advances by a million.
+    pace: u128,
+}
+
+impl SimulatedClock {
+    pub(super) fn new(
+        (agenda, wall, turn): (Shared<Agenda>, Shared<Wall>, Shared<Turn>),
+        drift_ppm_max: u64,
+        chance: &mut Random,
+    ) -> Self {
+        let drift_max = drift_ppm_max.min(MILLION as u64 / 2);
+        let pace = MILLION - u128::from(drift_max) + u128::from(chance.between(0, 2 * drift_max));
+        Self { agenda, wall, turn, start: Time(chance.below(1 << 50)), pace }
+    }
+
+    /// The first true time at which it shows `deadline`.
+    fn true_time(&self, deadline: Time) -> Duration {
+        let nanos = (deadline.since(self.start).as_nanos() * MILLION).div_ceil(self.pace);
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
+impl Clock for SimulatedClock {
+    fn now(&self) -> Time {
+        self.turn.lock().count_clock_read();
+        let nanos = self.agenda.lock().now.as_nanos() * self.pace / MILLION;
+        self.start + Duration::from_nanos(nanos as u64)
+    }
+
+    fn wall(&self) -> LogTime {
+        let millis = WALL_START.0 + self.agenda.lock().now.as_millis() as u64;
+        LogTime(millis.saturating_add_signed(self.wall.lock().skew_millis))
+    }
+
+    fn wall_bound(&self) -> Option<WallInterval> {
+        let bound = self.wall.lock().bound?.as_millis() as u64;
+        let LogTime(wall) = self.wall();
+        Some(WallInterval {
+            earliest: LogTime(wall.saturating_sub(bound)),
+            latest: LogTime(wall.saturating_add(bound)),
+        })
+    }
+
+    fn timer(&self) -> Box<dyn Timer> {
+        Box::new(SimulatedTimer { clock: self.clone(), slot: None })
+    }
+}
+
+impl fmt::Debug for SimulatedClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SimulatedClock").field("pace", &self.pace).finish_non_exhaustive()
+    }
+}
+
+struct SimulatedTimer {
+    clock: SimulatedClock,
+    slot: Option<Slot>,
+}
+
+impl SimulatedTimer {
+    fn cancel(&mut self) {
+        // The waker is dropped after the lock, for it may be the last hold on a task with timers.
+        let _waker = self.slot.take().and_then(|slot| self.clock.agenda.lock().cancel(slot));
+    }
+}
+
+impl Timer for SimulatedTimer {
+    fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
+        self.cancel();
+        if self.clock.now() >= deadline {
+            return Poll::Ready(());
+        }
+        if deadline != Time::MAX {
+            let (at, ring) = (self.clock.true_time(deadline), Event::Wake(cx.waker().clone()));
+            self.slot = Some(self.clock.agenda.lock().plan_at(at, ring));
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for SimulatedTimer {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}

@@ -1,0 +1,157 @@
+//! [`Disk`]: the disk of a simulated machine, with a storage of groups on it. [`SlowStorage`] makes that storage take time.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
+
+use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
+
+use super::agenda::{Event, Shared};
+use super::process::Process;
+use super::setup::draw;
+use crate::Random;
+use crate::cluster::DiskFault;
+
+/// How often a storage looks for room on a disk that was struck. With a thread of its own it would do so unasked.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// A disk with the logs of a host on it: as a [`Medium`](crate::simulator::Medium), for a [`GroupStorage`].
+///
+/// The storage must do all its work in the call that asks for it, in the same order each time: no threads, no waiting.
+pub trait Disk: 'static {
+    /// The storage.
+    type Storage: GroupStorage;
+
+    /// Opens the storage.
+    ///
+    /// # Errors
+    /// The storage's refusal of the content.
+    fn open(&mut self) -> Result<Self::Storage, StorageError>;
+
+    /// The disk will stop in the midst of its work: at the operation that comes after so many others. It stays so until
+    /// [`crash`](Self::crash) or [`kill`](Self::kill).
+    fn let_power_fail_after(&mut self, operations: u64);
+
+    /// The power fails, if it has not already, and comes back. What was not synced may be lost.
+    fn crash(&mut self);
+
+    /// The process is gone, and everything it held open. Nothing is lost, and nothing becomes durable.
+    fn kill(&mut self);
+
+    /// Causes a fault. Returns `false` if this disk does not support it.
+    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
+
+    /// Cancels the planned faults.
+    fn calm(&mut self);
+}
+
+/// What the simulator has done to a disk.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Condition {
+    pub(super) stalled_until: Duration,
+    pub(super) is_struck: bool,
+}
+
+/// A storage whose shared work is done only after the disk's delay. Meanwhile the batches of several groups gather, and a crash loses them.
+/// A failure of that work ends the process.
+pub struct SlowStorage<S> {
+    storage: S,
+    process: Process,
+    condition: Shared<Condition>,
+    delay: RangeInclusive<Duration>,
+    chance: Random,
+    bell: Arc<Bell>,
+    /// When the disk is done with the work under way.
+    due: Option<Duration>,
+    /// When it next looks for room.
+    retry: Duration,
+}
+
+/// The waker that the storage gets. It tells the storage's wake-ups from others of the same task.
+struct Bell {
+    has_rung: AtomicBool,
+    task: Shared<Option<Waker>>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.has_rung.store(true, Ordering::Relaxed);
+        let task = self.task.lock().take();
+        task.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<S> SlowStorage<S> {
+    pub(super) fn new(
+        storage: S,
+        process: Process,
+        condition: Shared<Condition>,
+        delay: RangeInclusive<Duration>,
+    ) -> Self {
+        let bell = Arc::new(Bell { has_rung: AtomicBool::new(true), task: Shared::default() });
+        let chance = process.random("disk");
+        Self { storage, process, condition, delay, chance, bell, due: None, retry: Duration::ZERO }
+    }
+
+    fn ring_at(&self, at: Duration) {
+        self.process.agenda.lock().plan_at(at, Event::Wake(self.bell.clone().into()));
+    }
+}
+
+impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
+    type Log = S::Log;
+
+    fn engine(&self) -> Result<Option<String>, StorageError> {
+        self.storage.engine()
+    }
+
+    fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
+        self.storage.attach(identity)
+    }
+
+    fn groups(&self) -> Vec<GroupId> {
+        self.storage.groups()
+    }
+
+    fn log(&mut self, group: GroupId) -> Result<S::Log, StorageError> {
+        self.storage.log(group)
+    }
+
+    fn remove(&mut self, group: GroupId) -> LogRemoval {
+        self.storage.remove(group)
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+        *self.bell.task.lock() = Some(cx.waker().clone());
+        if !self.bell.has_rung.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (now, Condition { stalled_until, is_struck }) = (self.process.now(), *self.condition.lock());
+        let due = self.due.unwrap_or_else(|| now + draw(&mut self.chance, &self.delay));
+        // A stall is looked at again and again, for the calm may end it early.
+        let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };
+        if now < due {
+            if self.due.replace(due) != Some(due) {
+                self.ring_at(due);
+            }
+            return Ok(());
+        }
+        self.due = None;
+        if is_struck && self.retry <= now {
+            self.retry = now + RETRY;
+            self.ring_at(self.retry);
+        }
+        let bell = Waker::from(self.bell.clone());
+        let worked = self.storage.poll_work(&mut Context::from_waker(&bell), overdue);
+        worked.inspect_err(|error| self.process.exit(error))
+    }
+}
+
+impl<S> fmt::Debug for SlowStorage<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SlowStorage").field("due", &self.due).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,290 @@
+//! [`Fault`]: what goes wrong in a simulation, by a script or by chance.
+
+use std::time::Duration;
+
+use consensus_api::NodeId;
+
+use super::agenda::Event;
+use super::clock::Wall;
+use super::disk::Condition;
+use super::machine::{Doom, End};
+use super::setup::{Weather, draw, draw_up_to};
+use super::simulation::Simulation;
+use crate::cluster::DiskFault;
+
+/// A process that is to end amid a write ends after so long without one.
+const DOOM_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A turnover of segments with a snapshot beside it takes about so many operations.
+const DOOM_OPERATIONS_MAX: u64 = 24;
+const WALL_JUMP_MILLIS_MAX: [u64; 3] = [2_000, 60_000, 400 * 86_400_000];
+const DISK_ERRORS: [DiskFault; 4] =
+    [DiskFault::Error, DiskFault::Full, DiskFault::FailedRead, DiskFault::ShortWrite];
+
+/// A kind of fault. The simulator draws whom it strikes and for how long.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum Fault {
+    /// A machine loses power, mostly in the midst of a write.
+    Crash,
+    /// A process is killed, mostly in the midst of a write. What it has not synced is lost only if the power fails later.
+    Kill,
+    /// All machines lose power, each in the midst of one of its next writes.
+    Blackout,
+    /// A process stands still, and goes on.
+    Pause,
+    /// The machines fall into two sides that do not hear each other.
+    Partition,
+    /// Some links carry nothing in one direction, or in both.
+    Cut,
+    /// Frames are lost, late, and arrive twice.
+    Storm,
+    /// A read, a write or a sync fails.
+    DiskError,
+    /// A disk is full.
+    DiskFull,
+    /// A disk finishes nothing.
+    DiskStall,
+    /// A wall clock jumps by up to a year, and states no bound until it is set right.
+    WallJump,
+}
+
+impl Fault {
+    /// All kinds.
+    pub const ALL: [Self; 11] = [
+        Self::Crash,
+        Self::Kill,
+        Self::Blackout,
+        Self::Pause,
+        Self::Partition,
+        Self::Cut,
+        Self::Storm,
+        Self::DiskError,
+        Self::DiskFull,
+        Self::DiskStall,
+        Self::WallJump,
+    ];
+}
+
+/// Faults by a script. They last until they are undone, or until the calm.
+impl<A: Clone + Send + 'static> Simulation<A> {
+    /// A machine loses power, and stays down until it is [started](Self::start).
+    pub fn crash(&mut self, node: impl Into<NodeId>) {
+        self.end(node.into(), End::PowerLoss, None);
+    }
+
+    /// A process is killed, and stays down until it is [started](Self::start).
+    pub fn kill(&mut self, node: impl Into<NodeId>) {
+        self.end(node.into(), End::Kill, None);
+    }
+
+    /// As [`crash`](Self::crash), but during the operation of the disk that comes after so many others; at the latest in half a second.
+    pub fn crash_amid_writes(&mut self, node: impl Into<NodeId>, operations: u64) {
+        self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: None });
+    }
+
+    /// A process stands still. Its clocks go on, and frames wait for it.
+    pub fn pause(&mut self, node: impl Into<NodeId>) {
+        self.pause_until(node.into(), Duration::MAX);
+    }
+
+    /// A paused process goes on.
+    pub fn resume(&mut self, node: impl Into<NodeId>) {
+        self.pause_until(node.into(), self.now());
+    }
+
+    /// Frames from one machine to another are lost.
+    pub fn cut(&mut self, from: impl Into<NodeId>, to: impl Into<NodeId>) {
+        self.cut_until(from.into(), to.into(), Duration::MAX);
+    }
+
+    /// Frames between two machines are lost, in both directions.
+    pub fn sever(&mut self, one: impl Into<NodeId>, other: impl Into<NodeId>) {
+        let (one, other) = (one.into(), other.into());
+        self.cut(one, other);
+        self.cut(other, one);
+    }
+
+    /// All frames from and to a machine are lost.
+    pub fn isolate(&mut self, node: impl Into<NodeId>) {
+        let node = node.into();
+        self.nodes().into_iter().filter(|other| *other != node).for_each(|other| self.sever(node, other));
+    }
+
+    /// Undoes all cuts.
+    pub fn heal(&mut self) {
+        self.tell("the network heals");
+        self.network.lock().heal();
+    }
+
+    /// Changes what the network does to the frames that are sent from now on.
+    pub fn set_weather(&mut self, weather: Weather) {
+        self.tell(format_args!("{weather:?}"));
+        let mut network = self.network.lock();
+        (network.weather, network.storm) = (weather, None);
+    }
+
+    /// Causes a fault of a disk. Returns `false` if the disk does not support it.
+    pub fn strike_disk(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
+        let node = node.into();
+        self.tell(format_args!("the disk of node {node} is struck: {fault:?}"));
+        let stream = self.chance.next();
+        let mut chance = self.chance.stream("disk", stream);
+        let machine = self.machine(node);
+        machine.condition.lock().is_struck = true;
+        machine.installation.strike(fault, &mut chance)
+    }
+
+    /// A disk finishes no write for so long.
+    pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
+        let (node, until) = (node.into(), self.now().saturating_add(duration));
+        self.tell(format_args!("the disk of node {node} stalls for {duration:?}"));
+        self.machine(node).condition.lock().stalled_until = until;
+    }
+
+    /// Sets how far a wall clock is ahead of true time, and the bound that it states. A bound below the skew is a lie.
+    pub fn set_wall(&mut self, node: impl Into<NodeId>, skew_millis: i64, bound: Option<Duration>) {
+        let node = node.into();
+        self.tell(format_args!(
+            "the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"
+        ));
+        *self.machine(node).wall.lock() = Wall { skew_millis, bound };
+    }
+
+    /// Ends all faults: every process runs, every link is whole, weather and wall clocks are as at the start. A process whose disk was
+    /// struck is started again, for one of its groups may have stopped.
+    pub fn calm(&mut self) {
+        self.tell("the calm begins");
+        self.heal();
+        self.set_weather(self.setup.weather.clone());
+        for node in self.nodes() {
+            self.meet_doom(node);
+            let machine = self.machine(node);
+            *machine.wall.lock() = machine.usual_wall;
+            machine.installation.calm();
+            let Condition { is_struck, .. } = std::mem::take(&mut *machine.condition.lock());
+            match &mut machine.running {
+                Some(_) if is_struck => self.kill(node),
+                Some(running) => running.paused_until = Duration::ZERO,
+                None => {}
+            }
+            self.start(node);
+        }
+        self.agenda.lock().is_calm = true;
+    }
+
+    fn doom(&mut self, node: NodeId, operations: u64, doom: Doom) {
+        let machine = self.machine(node);
+        let Some(running) = &mut machine.running else { return };
+        running.doom = Some(doom);
+        machine.installation.let_power_fail_after(operations);
+        let life = machine.lives;
+        self.agenda.lock().plan_in(DOOM_WAIT_MAX, Event::Doom { node, life });
+    }
+
+    fn pause_until(&mut self, node: NodeId, until: Duration) {
+        let Some(running) = &mut self.machine(node).running else { return };
+        running.paused_until = until;
+        self.tell(format_args!("node {node} stands still{}", until_when(until)));
+        self.agenda.lock().plan_at(until, Event::Nothing);
+    }
+
+    fn cut_until(&mut self, from: NodeId, to: NodeId, until: Duration) {
+        self.tell(format_args!("frames from node {from} to node {to} are lost{}", until_when(until)));
+        self.network.lock().cut(from, to, until);
+    }
+}
+
+fn until_when(until: Duration) -> String {
+    if until == Duration::MAX { String::new() } else { format!(" until {:.6} s", until.as_secs_f64()) }
+}
+
+/// Faults by chance. Each ends by itself, within [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
+impl<A: Clone + Send + 'static> Simulation<A> {
+    /// Lets so much time pass, with a fault of one of these kinds every `gap` on average.
+    pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
+        let end = self.now().saturating_add(duration);
+        while self.now() < end {
+            let wait = draw(&mut self.chance, &(Duration::from_nanos(1)..=gap.saturating_mul(2)));
+            self.run_for(wait.min(end.saturating_sub(self.now())));
+            if let Some(fault) = self.chance.pick(kinds).filter(|_| self.now() < end) {
+                self.inject(*fault);
+            }
+        }
+    }
+
+    /// Causes one fault.
+    pub fn inject(&mut self, fault: Fault) {
+        let node = NodeId(self.chance.between(1, self.setup.nodes));
+        self.inject_at(node, fault);
+    }
+
+    /// Causes one fault. If it strikes a single machine, then this one.
+    pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
+        self.agenda.lock().is_calm = false;
+        let (node, duration) = (node.into(), draw_up_to(&mut self.chance, self.setup.fault_duration_max));
+        let until = self.now() + duration;
+        match fault {
+            Fault::Crash => self.bring_down(node, End::PowerLoss, duration),
+            Fault::Kill => self.bring_down(node, End::Kill, duration),
+            Fault::Blackout => {
+                self.nodes().into_iter().for_each(|node| self.bring_down(node, End::PowerLoss, duration));
+            }
+            Fault::Pause => self.pause_until(node, until),
+            Fault::Partition | Fault::Cut => self.cut_some(node, fault == Fault::Partition, until),
+            Fault::Storm => self.begin_storm(until),
+            Fault::DiskError => {
+                let error = DISK_ERRORS[self.chance.below(DISK_ERRORS.len() as u64) as usize];
+                self.strike_disk(node, error);
+            }
+            Fault::DiskFull => drop(self.strike_disk(node, DiskFault::StaysFull)),
+            Fault::DiskStall => self.stall_disk(node, duration),
+            Fault::WallJump => {
+                let most =
+                    WALL_JUMP_MILLIS_MAX[self.chance.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
+                let skew_millis = self.chance.between(0, 2 * most).cast_signed() - most.cast_signed();
+                self.set_wall(node, skew_millis, None);
+                self.agenda.lock().plan_at(until, Event::WallRight(node));
+            }
+        }
+    }
+
+    fn bring_down(&mut self, node: NodeId, end: End, down_for: Duration) {
+        if self.machine(node).running.is_none() {
+            return;
+        }
+        if self.chance.one_in(4) {
+            return self.end(node, end, Some(down_for));
+        }
+        let most = if self.chance.one_in(2) { 2 } else { DOOM_OPERATIONS_MAX };
+        let operations = self.chance.below(most);
+        self.doom(node, operations, Doom { end, down_for: Some(down_for) });
+    }
+
+    /// Parts the machines into `node`'s side and the other; or cuts some links of `node`.
+    fn cut_some(&mut self, node: NodeId, is_partition: bool, until: Duration) {
+        let nodes = self.nodes();
+        let side: Vec<NodeId> =
+            nodes.iter().copied().filter(|it| *it == node || self.chance.one_in(4)).collect();
+        for (from, to) in nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to))) {
+            let is_cut = if is_partition {
+                side.contains(&from) != side.contains(&to)
+            } else {
+                (from == node) != (to == node) && self.chance.one_in(2)
+            };
+            if is_cut {
+                self.cut_until(from, to, until);
+            }
+        }
+    }
+
+    fn begin_storm(&mut self, until: Duration) {
+        let chance = &mut self.chance;
+        let mut odds = || [0, 2, 5, 20][chance.below(4) as usize];
+        let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
+        let delay = Duration::ZERO..=draw_up_to(chance, Duration::from_millis(100));
+        let lateness_max = self.setup.fault_duration_max;
+        let storm = Weather { delay, lost_one_in, doubled_one_in, late_one_in, lateness_max };
+        self.tell(format_args!("{storm:?}{}", until_when(until)));
+        self.network.lock().storm = Some((storm, until));
+    }
+}

@@ -1,0 +1,39 @@
+//! A simulator of processes, each with many replicas on one disk. It runs the real host, and any async code on it.
+//!
+//! Each process has a tokio runtime of its own, without tokio's time and I/O. It gets a [clock](SimulatedClock), a
+//! [transport](SimulatedTransport) and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] takes the next event from one queue in
+//! virtual time, and runs the runtime that it woke until no task has anything to do. A crash drops the runtime with all its tasks.
+//!
+//! A run fails, by a panic that names its seed, if any task of a process panics or never comes to wait.
+//!
+//! # One seed, one run
+//!
+//! That holds if the code in the processes
+//! * takes all time, timers and timeouts from its clock, and all randomness from [`Process::random`];
+//! * starts no thread, calls no `spawn_blocking`, and iterates no hash map;
+//! * uses `tokio::select!` only with `biased`;
+//! * lets only one task at a time wait on a `tokio::sync::watch` channel. Tokio wakes several in a random order.
+//!
+//! To test it, run a seed twice and compare the [digests](Simulation::digest).
+
+mod agenda;
+mod clock;
+mod disk;
+mod executor;
+mod faults;
+mod machine;
+mod network;
+mod process;
+mod setup;
+mod simulation;
+
+pub use clock::{SimulatedClock, WALL_START};
+pub use disk::{Disk, SlowStorage};
+pub use faults::Fault;
+pub use machine::{Boot, BootError};
+pub use network::{SimulatedTransport, Traffic};
+pub use process::Process;
+pub use setup::{Setup, Weather};
+pub use simulation::{Simulation, Task};
+
+pub use crate::cluster::DiskFault;

@@ -1,0 +1,99 @@
+//! [`Process`]: what code in a simulated process can ask of the simulator.
+
+use std::fmt::{self, Display};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use consensus_api::{Clock, NodeId};
+
+use super::agenda::{Agenda, Shared};
+use super::clock::SimulatedClock;
+use crate::Random;
+
+/// One life of a machine's process, from a start to the next crash. A clone is another handle.
+#[derive(Clone)]
+pub struct Process {
+    pub(super) node: NodeId,
+    pub(super) life: u64,
+    pub(super) chance: Random,
+    pub(super) clock: SimulatedClock,
+    pub(super) agenda: Shared<Agenda>,
+    /// Why it ends after this turn.
+    pub(super) exit: Shared<Option<String>>,
+}
+
+impl Process {
+    /// Its node.
+    pub const fn id(&self) -> NodeId {
+        self.node
+    }
+
+    /// How often a process was started on this machine, this one included.
+    pub const fn life(&self) -> u64 {
+        self.life
+    }
+
+    /// A seed that no other process and no other life has.
+    pub fn seed(&self) -> u64 {
+        self.random("seed").next()
+    }
+
+    /// A stream of random numbers. In one life the same name gives the same stream.
+    pub fn random(&self, name: &str) -> Random {
+        self.chance.stream(name, 0)
+    }
+
+    /// Its clocks.
+    pub fn clock(&self) -> SimulatedClock {
+        self.clock.clone()
+    }
+
+    /// True time since the start of the simulation, for checkers. It stands still during a turn.
+    pub fn now(&self) -> Duration {
+        self.agenda.lock().now
+    }
+
+    /// A number above all that any process got before: the order of calls and answers in a history.
+    pub fn stamp(&self) -> u64 {
+        self.agenda.lock().stamp()
+    }
+
+    /// Whether the faults are over: see [`Simulation::calm`](super::Simulation::calm).
+    pub fn is_calm(&self) -> bool {
+        self.agenda.lock().is_calm
+    }
+
+    /// Writes a line into the journal.
+    pub fn tell(&self, what: impl Display) {
+        let line = format!("node {}: {what}", self.node);
+        self.agenda.lock().tell(line);
+    }
+
+    /// Ends the process after this turn. It is started again a little later, as a supervisor would do.
+    pub fn exit(&self, cause: impl Display) {
+        self.exit.lock().get_or_insert_with(|| cause.to_string());
+    }
+
+    /// Waits so long, by the process's clock.
+    pub async fn sleep(&self, wait: Duration) {
+        self.timeout(wait, std::future::pending::<()>()).await;
+    }
+
+    /// The result of `work`, or `None` if it takes longer than `limit` by the process's clock.
+    pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        let (deadline, mut timer, mut work) = (self.clock.now() + limit, self.clock.timer(), pin!(work));
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Some(done)),
+            Poll::Pending => timer.poll_until(cx, deadline).map(|()| None),
+        })
+        .await
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Process").field("node", &self.node).field("life", &self.life).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,76 @@
+//! [`Files`]: the real logs of a host, on a disk that loses what was not synced, tears what was being written, fails and is full. Every
+//! simulation of hosts includes this file.
+
+use std::io::ErrorKind;
+
+use consensus_api::StorageError;
+use storage_file::faulty::{Failure, FaultPlan, Operation};
+use storage_file::simulated::{Faults, SimulatedDisk};
+use storage_file::{FileLogConfig, FileLogs};
+use testkit::Random;
+use testkit::hosts::{Disk, DiskFault};
+
+/// One machine's disk.
+pub(crate) struct Files {
+    pub(crate) disk: SimulatedDisk,
+    pub(crate) config: FileLogConfig,
+    /// Faults above the disk, which outlast a crash.
+    plan: FaultPlan,
+}
+
+impl Files {
+    /// An empty disk. Its segments are few and small, so that a run frees many and copies their leftovers.
+    pub(crate) fn new(seed: u64) -> Self {
+        let config = FileLogConfig::default().inline(true).segment_bytes(16 << 10).shared_segments_max(3);
+        Self { disk: SimulatedDisk::new(seed), config, plan: FaultPlan::default() }
+    }
+
+    fn operation_after(&self, others: u64) -> u64 {
+        self.disk.counts().operations + 1 + others
+    }
+}
+
+impl Disk for Files {
+    type Storage = FileLogs;
+
+    fn open(&mut self) -> Result<FileLogs, StorageError> {
+        FileLogs::open_in(self.plan.over(self.disk.folder("/logs")), self.config)
+    }
+
+    fn let_power_fail_after(&mut self, operations: u64) {
+        let power_off_at = Some(self.operation_after(operations));
+        self.disk.set_faults(Faults { power_off_at, ..Faults::default() });
+    }
+
+    fn crash(&mut self) {
+        self.disk.crash();
+    }
+
+    fn kill(&mut self) {
+        self.disk.kill();
+    }
+
+    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
+        let (soon, other) = (chance.below(4), ErrorKind::Other);
+        match fault {
+            DiskFault::Error | DiskFault::Full => {
+                let kind = if fault == DiskFault::Full { ErrorKind::StorageFull } else { other };
+                let fail_at = Some((self.operation_after(soon), kind));
+                self.disk.set_faults(Faults { fail_at, ..Faults::default() });
+            }
+            DiskFault::FailedRead => self.plan.fail(Operation::Read, 1 + soon, Failure::Error(other)),
+            DiskFault::ShortWrite => self.plan.fail(Operation::Write, 1 + soon, Failure::ShortWrite(other)),
+            DiskFault::StaysFull => {
+                self.plan.set_room_for_a_while(chance.below(32 << 10), chance.between(1, 40))
+            }
+            DiskFault::Wiped => *self = Self { config: self.config, ..Self::new(chance.next()) },
+            DiskFault::FlippedBit | DiskFault::ZeroedSector | DiskFault::RolledBack => return false,
+        }
+        true
+    }
+
+    fn calm(&mut self) {
+        self.disk.set_faults(Faults::default());
+        self.plan.clear();
+    }
+}

@@ -1,0 +1,4 @@
+//! Hosts with many groups on one disk, in the simulator of processes.
+
+mod files;
+mod simulator;
