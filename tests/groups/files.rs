@@ -61,7 +61,7 @@ impl Disk for Files {
             DiskFault::FailedRead => self.plan.fail(Operation::Read, 1 + soon, Failure::Error(other)),
             DiskFault::ShortWrite => self.plan.fail(Operation::Write, 1 + soon, Failure::ShortWrite(other)),
             DiskFault::StaysFull => {
-                self.plan.set_room_for_a_while(chance.below(32 << 10), chance.between(1, 40))
+                self.plan.set_room_for_a_while(chance.below(32 << 10), chance.between(1, 40));
             }
             DiskFault::Wiped => *self = Self { config: self.config, ..Self::new(chance.next()) },
             DiskFault::FlippedBit | DiskFault::ZeroedSector | DiskFault::RolledBack => return false,

@@ -27,7 +27,7 @@ struct Probe {
 }
 
 impl Probe {
-    async fn start(Boot { process, mut storage, mut transport }: Boot<FileLogs>) -> Result<Self, BootError> {
+    fn start(Boot { process, mut storage, mut transport }: Boot<FileLogs>) -> Result<Self, BootError> {
         let identity = Identity {
             cluster: ClusterName::new("probes").unwrap(),
             node: process.id(),
@@ -79,7 +79,7 @@ impl Probe {
 }
 
 fn probes(setup: Setup) -> Simulation<Probe> {
-    let mut sim = Simulation::new(setup, Files::new, Probe::start);
+    let mut sim = Simulation::new(setup, Files::new, |boot| async { Probe::start(boot) });
     sim.run_for(SECOND);
     sim
 }
@@ -92,7 +92,7 @@ fn exchange(sim: &mut Simulation<Probe>, from: u64, to: u64) -> Vec<u8> {
 
 #[test]
 fn the_weather_loses_doubles_and_reorders_frames() {
-    let (mut sim, all) = (probes(Setup::new(1, 2)), Vec::from_iter(0..100));
+    let (mut sim, all) = (probes(Setup::new(1, 2)), (0..100).collect::<Vec<_>>());
     assert_eq!(exchange(&mut sim, 1, 2), all);
     sim.set_weather(Weather { lost_one_in: 2, ..Weather::FAIR });
     assert!((20..80).contains(&exchange(&mut sim, 1, 2).len()));
