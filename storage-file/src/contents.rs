@@ -101,9 +101,7 @@ impl Contents {
 
     /// Adds the whole content after that of the earlier segments.
     pub(crate) fn replay(&mut self, segment: &Arc<Segment>, logs: &mut Logs) {
-        let parts = std::mem::take(&mut self.parts);
-        logs.summarize(&parts);
-        logs.index(&parts, 0, segment);
+        logs.replay(&std::mem::take(&mut self.parts), segment);
     }
 
     /// The error for damage after the valid batches. `found` is the problem, `proof` says how the damage was recognised.

@@ -221,6 +221,12 @@ impl Extents {
         wanted.cloned().collect()
     }
 
+    /// About how much of the segments before this one the live entries take.
+    pub(crate) fn bytes_before(&self, segment: u64) -> u64 {
+        let old = self.by_first.iter().filter(|extent| extent.segment.header.seq < segment);
+        old.map(|extent| u64::from(extent.bytes)).sum()
+    }
+
     /// About how much of the disk the live entries take.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes

@@ -288,7 +288,10 @@ fn walk_batches(
         let (mut ops, mut selected, mut names_it) = (Vec::new(), GroupId::ZERO, false);
         let read = scan.next(|op, _, _| match op {
             Placed::Log(LogOp::Select(id)) => {
-                (selected, names_it) = (id.group, names_it || id.group == group)
+                (selected, names_it) = (id.group, names_it || id.group == group);
+            }
+            Placed::Log(LogOp::Remove { group: removed, .. }) => {
+                (selected, names_it) = (GroupId::ZERO, names_it || removed == group);
             }
             op if selected == group => ops.extend(op.into_ops()),
             _ => {}

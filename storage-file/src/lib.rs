@@ -35,6 +35,7 @@
 //! 0000000000000001.wal      segments, oldest first: batches of changes, each under checksums
 //! 0000000000000002.wal      the last one is written; one more may be a spare
 //! snapshots/….snap           the newest snapshot
+//! snapshots/7-…/….snap       that of group 7, on a host
 //! ```
 //!
 //! `docs/log-format.md` specifies their bytes.

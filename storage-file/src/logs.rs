@@ -26,7 +26,7 @@ pub(crate) struct Logs {
     /// Group 0, which always exists.
     pub(crate) first: Log,
     others: BTreeMap<GroupId, Box<Log>>,
-    /// How many logs were ever removed.
+    /// Grows with each removal, and is at least the number of every log.
     removals: u64,
     /// The log of the last entry in the index.
     last_put: LogId,
@@ -97,6 +97,14 @@ impl Logs {
         }
     }
 
+    /// Adds the content of a segment. Section by section, so that shape and index agree even if a log ends and begins again in it.
+    pub(crate) fn replay(&mut self, parts: &[Part], segment: &Arc<Segment>) {
+        for section in sections(parts) {
+            self.summarize(section);
+            self.index(section, 0, segment);
+        }
+    }
+
     /// Forgets the entries in a segment, because they have moved to another file.
     pub(crate) fn forget(&mut self, segment: u64) {
         self.first.extents.forget(segment);
@@ -107,6 +115,8 @@ impl Logs {
         if id == LogId::FIRST {
             return &mut self.first;
         }
+        // Its number may count a removal that a crash has undone. Its own removal must lead to a higher one.
+        self.removals = self.removals.max(id.number);
         let log = self.others.entry(id.group).or_default();
         if log.number != id.number {
             **log = Log { number: id.number, ..Log::default() };

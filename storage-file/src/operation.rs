@@ -35,6 +35,9 @@ const REMOVE: u8 = 8;
 /// The size of a [`LogOp`], header and padding included.
 pub(crate) const LOG_OP_BYTES: usize = 32;
 
+/// No folder ever removes more logs, so a higher number is not genuine.
+const LOG_NUMBER_MAX: u64 = u64::MAX >> 1;
+
 /// One of the logs in a folder.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct LogId {
@@ -61,6 +64,11 @@ impl LogId {
     pub(crate) fn of_store(store: StoreId, of_folder: StoreId) -> Option<Self> {
         let bits = store.0 ^ of_folder.0;
         Some(Self { group: GroupId(bits as u32), number: u64::try_from(bits >> 32).ok()? })
+            .filter(|id| id.is_valid())
+    }
+
+    const fn is_valid(self) -> bool {
+        self.number <= if self.group.0 == 0 { 0 } else { LOG_NUMBER_MAX }
     }
 }
 
@@ -90,8 +98,8 @@ impl LogOp {
         let number = take_u64(&mut payload)?;
         match kind {
             _ if !payload.is_empty() => Err(TOO_LONG.to_owned()),
-            REMOVE if number < u64::MAX / 2 => Ok(Self::Remove { group, removals: number }),
-            SELECT if group != GroupId::ZERO || number == 0 => Ok(Self::Select(LogId { group, number })),
+            REMOVE if number <= LOG_NUMBER_MAX => Ok(Self::Remove { group, removals: number }),
+            SELECT if LogId { group, number }.is_valid() => Ok(Self::Select(LogId { group, number })),
             _ => Err(format!("no log of group {group} has the number {number}")),
         }
     }

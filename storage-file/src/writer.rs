@@ -125,6 +125,7 @@ impl Writer {
         let durable = if self.placed.is_empty() || self.sync()? { last } else { None };
         self.last_written = last.unwrap_or(self.last_written);
         self.index(first..end);
+        self.end_copying();
         self.spare.fill(self.wanted_of_next());
         self.shared.set_ending(self.capacity - self.end < self.segment_bytes / ENDING_PART);
         self.group_began_in = self.segment.header.seq;

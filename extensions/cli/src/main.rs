@@ -40,6 +40,9 @@ async fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     if let Command::Log(command) = &options.command {
+        if options.json {
+            return command.run_with(|error| Failure::from(error.to_string()).complain(true));
+        }
         return command.run("quorate log");
     }
     match run(&options).await {

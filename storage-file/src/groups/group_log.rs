@@ -17,14 +17,14 @@ pub struct GroupLog {
     shared: Arc<SharedLog>,
     id: LogId,
     progress: Arc<Progress>,
-    reported: WriteSeq,
+    reported: Option<WriteSeq>,
     /// A batch was refused, so no later one may be written.
     is_poisoned: bool,
 }
 
 impl GroupLog {
     pub(super) const fn new(shared: Arc<SharedLog>, id: LogId, progress: Arc<Progress>) -> Self {
-        Self { shared, id, progress, reported: WriteSeq(0), is_poisoned: false }
+        Self { shared, id, progress, reported: None, is_poisoned: false }
     }
 
     fn check(&self) -> Result<(), StorageError> {
@@ -41,7 +41,8 @@ impl LogStorage for GroupLog {
         Ok(Recovered {
             store: self.id.store(self.shared.store),
             outline: outline.unwrap_or_default(),
-            is_substitute: self.shared.is_substitute,
+            // Which groups the damaged store had is unknown. If all counted as lost for ever, hosts like this could never found a new one.
+            is_substitute: self.shared.is_substitute && (self.id == LogId::FIRST || self.shared.is_new),
             notes: Vec::new(),
         })
     }
@@ -52,7 +53,9 @@ impl LogStorage for GroupLog {
             self.is_poisoned = true;
             return Err(StorageError::Unsupported { what });
         }
-        self.shared.submit(self.id.selection(), &batch, Waiter::Group(self.progress.clone(), seq));
+        // An empty batch takes no write and no sync.
+        let selection = self.id.selection().filter(|_| !batch.is_empty());
+        self.shared.submit(selection, &batch, Waiter::Group(self.progress.clone(), seq));
         Ok(())
     }
 
@@ -62,11 +65,8 @@ impl LogStorage for GroupLog {
         }
         self.check()?;
         let durable = self.progress.durable();
-        if std::mem::replace(&mut self.reported, durable) == durable {
-            Poll::Pending
-        } else {
-            Poll::Ready(Ok(durable))
-        }
+        let reported = std::mem::replace(&mut self.reported, durable);
+        durable.filter(|_| durable != reported).map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
     }
 
     fn room(&self) -> Room {
@@ -81,7 +81,7 @@ impl LogStorage for GroupLog {
         if self.id == LogId::FIRST {
             return self.shared.log.snapshots();
         }
-        Box::new(GroupSnapshots { shared: self.shared.clone(), id: self.id })
+        Box::new(GroupSnapshots::of(&self.shared, self.id))
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) use self::snapshots::folder_name;
 use self::tickets::{Progress, SharedLog, Waiter};
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
+use crate::identity;
 use crate::log::{FileLog, NOT_ATTACHED};
 use crate::operation::{LogId, LogOp};
 
@@ -122,8 +123,10 @@ impl GroupStorage for FileLogs {
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
         let once = StorageError::Unsupported { what: "a log can be attached only once" };
         let shared = Arc::get_mut(&mut self.shared).ok_or(once)?;
+        let store_before = identity::store_of(&*shared.log.resources.folder)?;
         let recovered = shared.log.attach_logs(identity, true)?;
         (shared.store, shared.is_substitute) = (recovered.store, recovered.is_substitute);
+        shared.is_new = store_before != Some(recovered.store);
         let logs = shared.log.resources.shared.logs();
         let found = logs.iter().filter(|(id, _)| {
             *id != LogId::FIRST || recovered.outline != consensus_api::LogSummary::default()
@@ -131,7 +134,11 @@ impl GroupStorage for FileLogs {
         self.logs = found.map(|(id, _)| (id.group, (id.number, Weak::new()))).collect();
         self.removals = logs.removals();
         drop(logs);
-        snapshots::find(shared)?;
+        for id in snapshots::find(shared)? {
+            self.logs.insert(id.group, (id.number, Weak::new()));
+            self.removals = self.removals.max(id.number);
+            shared.submit(id.selection(), &Batch::new(), Waiter::None);
+        }
         self.is_attached = true;
         Ok(RecoveredGroups { store: recovered.store, notes: recovered.notes })
     }
@@ -142,12 +149,12 @@ impl GroupStorage for FileLogs {
 
     fn log(&mut self, group: GroupId) -> Result<GroupLog, StorageError> {
         self.check_closed(group)?;
-        if self.progress(group).is_some() {
+        if let Some(progress) = self.progress(group) {
             // The log is described by what was written, so the last batches of its earlier owner must be.
-            self.shared.write_now()?;
+            self.shared.write_now(&progress)?;
         }
         let known = self.logs.get(&group).map(|(number, _)| *number);
-        // The id follows from this number. So it is the same after a crash, even if nothing of the log was written before.
+        // The id follows from this number, so a crash before anything of the log is written changes it only if a log is removed meanwhile.
         let number = if group == GroupId::ZERO { 0 } else { known.unwrap_or(self.removals) };
         let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
         if known.is_none() {
@@ -181,6 +188,8 @@ impl GroupStorage for FileLogs {
             }
         }
         if self.shared.set_room(writer.room()) {
+            // Groups write nothing while the disk is full, so the writer must look for room by itself.
+            self.shared.log.queue.wake_for_deadline();
             self.wake_all();
         }
         writer.take_overdue(overdue);

@@ -2,9 +2,9 @@
 //!
 //! The folder is created with the first snapshot: creating one takes a sync, and many groups never need it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use consensus_api::{
@@ -18,15 +18,22 @@ use crate::operation::LogId;
 use crate::shared::lock;
 use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
 
+/// Holds nothing of the log, so that it does not keep the folder locked.
 pub(super) struct GroupSnapshots {
-    pub(super) shared: Arc<SharedLog>,
-    pub(super) id: LogId,
+    id: LogId,
+    files: FileSnapshots,
+    with_snapshots: Arc<Mutex<BTreeSet<LogId>>>,
 }
 
 impl GroupSnapshots {
-    fn files(&self) -> FileSnapshots {
-        lock(&self.shared.with_snapshots).insert(self.id);
-        FileSnapshots { home: home(&self.shared, self.id), ..self.shared.log.file_snapshots() }
+    pub(super) fn of(shared: &SharedLog, id: LogId) -> Self {
+        let files = FileSnapshots { home: home(shared, id), ..shared.log.file_snapshots() };
+        Self { id, files, with_snapshots: shared.with_snapshots.clone() }
+    }
+
+    fn files(&self) -> &FileSnapshots {
+        lock(&self.with_snapshots).insert(self.id);
+        &self.files
     }
 }
 
@@ -41,10 +48,10 @@ impl SnapshotStorage for GroupSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        if !lock(&self.shared.with_snapshots).contains(&self.id) {
+        if !lock(&self.with_snapshots).contains(&self.id) {
             return Ok(None);
         }
-        self.files().latest().await
+        self.files.latest().await
     }
 }
 
@@ -55,9 +62,9 @@ pub(crate) fn folder_name(id: LogId, store: StoreId) -> String {
 
 /// The log that a folder of this name belongs to, if it is one of this storage.
 fn owner(name: &str, store: StoreId) -> Option<LogId> {
-    let (group, of_log) = name.split_once('-')?;
+    let (_, of_log) = name.split_once('-')?;
     let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
-    (id.group == GroupId(group.parse().ok()?)).then_some(id)
+    (id != LogId::FIRST && folder_name(id, store) == name).then_some(id)
 }
 
 fn home(shared: &SharedLog, id: LogId) -> SnapshotFolder {
@@ -67,22 +74,27 @@ fn home(shared: &SharedLog, id: LogId) -> SnapshotFolder {
     }
 }
 
-/// Finds the folders of snapshots, and removes those of removed logs, which a crash has left.
-pub(super) fn find(shared: &SharedLog) -> Result<(), StorageError> {
+/// Finds the folders of snapshots, and removes those that a crash has left of removed logs. Returns the logs that have only a folder: a
+/// snapshot may be finished before the batch that creates its log is durable.
+pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let root = &*shared.log.resources.folder;
     let names = root.folder(FOLDER).and_then(|folder| folder.folders());
     let names = names.map_err(StorageError::io("cannot list", root.path().join(FOLDER)))?;
+    let found: BTreeSet<LogId> = names.iter().filter_map(|name| owner(name, shared.store)).collect();
     let logs = shared.log.resources.shared.logs();
-    let found = names.iter().filter_map(|name| owner(name, shared.store));
-    let (removed, kept): (BTreeSet<_>, _) =
-        found.partition(|id| logs.get(*id).is_none() && id.number < logs.removals());
+    let unwritten =
+        found.iter().filter(|id| logs.of_group(id.group).is_none() && id.number >= logs.removals());
+    // Of each group the newest.
+    let unwritten: BTreeMap<GroupId, LogId> = unwritten.map(|id| (id.group, *id)).collect();
+    let (kept, removed): (BTreeSet<_>, _) =
+        found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
     drop(logs);
     *lock(&shared.with_snapshots) = kept;
     for name in removed.into_iter().map(|id| folder_name(id, shared.store)) {
         remove_folder(root, &name)
             .map_err(StorageError::io("cannot remove", root.path().join(FOLDER).join(name)))?;
     }
-    Ok(())
+    Ok(unwritten.into_values().collect())
 }
 
 /// Removes the unfinished snapshots of a log.
@@ -111,5 +123,7 @@ fn remove_folder(root: &dyn Folder, name: &str) -> io::Result<()> {
     let parent = root.folder(FOLDER)?;
     let folder = parent.folder(name)?;
     folder.list()?.iter().try_for_each(|file| folder.remove(file))?;
+    // If a crash has undone a removal, a later log may get the name of this folder.
+    folder.sync()?;
     parent.remove_folder(name)
 }

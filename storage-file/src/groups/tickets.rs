@@ -18,9 +18,12 @@ use crate::shared::lock;
 pub(super) struct SharedLog {
     pub(super) log: FileLog,
     pub(super) store: StoreId,
+    /// Whether the store has replaced a damaged one.
     pub(super) is_substitute: bool,
+    /// Whether this process has created the store.
+    pub(super) is_new: bool,
     /// The logs that have a folder of snapshots.
-    pub(super) with_snapshots: Mutex<BTreeSet<LogId>>,
+    pub(super) with_snapshots: Arc<Mutex<BTreeSet<LogId>>>,
     tickets: Mutex<Tickets>,
     room: AtomicU8,
     failure: OnceLock<StorageError>,
@@ -49,6 +52,7 @@ pub(super) enum Waiter {
 
 /// How far one group's batches are durable.
 pub(super) struct Progress {
+    /// One more than the number of the last durable batch; 0 before the first.
     durable: AtomicU64,
     is_open: AtomicBool,
     pub(super) waker: AtomicWaker,
@@ -67,8 +71,8 @@ impl Progress {
         self.is_open.store(false, Ordering::Release);
     }
 
-    pub(super) fn durable(&self) -> WriteSeq {
-        WriteSeq(self.durable.load(Ordering::Acquire))
+    pub(super) fn durable(&self) -> Option<WriteSeq> {
+        self.durable.load(Ordering::Acquire).checked_sub(1).map(WriteSeq)
     }
 
     pub(super) fn wake(&self) {
@@ -84,7 +88,8 @@ impl SharedLog {
             log,
             store: StoreId::default(),
             is_substitute: false,
-            with_snapshots: Mutex::default(),
+            is_new: false,
+            with_snapshots: Arc::default(),
             tickets: Mutex::default(),
             room: AtomicU8::new(Room::Ample as u8),
             failure: OnceLock::new(),
@@ -118,11 +123,18 @@ impl SharedLog {
         }
     }
 
-    /// Writes the queued batches in this thread.
-    pub(super) fn write_now(&self) -> Result<(), StorageError> {
-        let last = lock(&self.tickets).last;
-        self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_beside_thread();
-        if self.log.resources.shared.has_written(last)? {
+    /// Writes the queued batches in this thread, unless those of this group are written.
+    pub(super) fn write_now(&self, progress: &Arc<Progress>) -> Result<(), StorageError> {
+        let tickets = lock(&self.tickets);
+        let is_its = |waiter: &Waiter| matches!(waiter, Waiter::Group(its, _) if Arc::ptr_eq(its, progress));
+        let Some(later) = tickets.waiters.iter().rev().position(is_its) else { return Ok(()) };
+        let last = WriteSeq(tickets.last.0 - later as u64);
+        drop(tickets);
+        let writer = &self.log.resources.shared;
+        if !writer.has_written(last)? {
+            self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_beside_thread();
+        }
+        if writer.has_written(last)? {
             return Ok(());
         }
         Err(StorageError::Full { path: self.log.resources.folder.path().to_owned() })
@@ -142,7 +154,7 @@ impl SharedLog {
             match waiter {
                 Waiter::None => {}
                 Waiter::Group(progress, seq) => {
-                    progress.durable.store(seq.0, Ordering::Release);
+                    progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
                     progress.wake();
                 }
                 Waiter::Removal(id, done) => snapshots::remove(self, id, done),

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use consensus_api::{Entry, GroupId, StartError, StorageError};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use crate::inspect::{Inspection, NO_GROUP, Part, Verdict};
+use crate::inspect::{Inspection, NO_GROUP, Part, Verdict, entries_in};
 
 /// What to do with a log.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
@@ -59,6 +59,18 @@ impl Command {
     /// Does it, prints the result, and returns the exit code: 0 if the log is sound, 1 if it is refused, 2 if it cannot be examined. Long
     /// work shows a progress bar, unless the output itself goes to the terminal. `program` is the prefix of errors.
     pub fn run(&self, program: &str) -> ExitCode {
+        let json = matches!(self, Self::Verify { json: true, .. } | Self::Inspect { json: true, .. });
+        self.run_with(|error| {
+            if json {
+                eprintln!("{}", serde_json::json!({ "error": error.to_string() }));
+            } else {
+                eprintln!("{program}: {error}");
+            }
+        })
+    }
+
+    /// Like [`run`](Self::run), for a program that reports errors in its own way.
+    pub fn run_with(&self, complain: impl FnOnce(&StartError)) -> ExitCode {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
             Self::Inspect { folder, batches, records, group, json } => {
@@ -70,7 +82,7 @@ impl Command {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) if is_reader_gone(&error) => ExitCode::from(READER_GONE),
             Err(error) => {
-                eprintln!("{program}: {error}");
+                complain(&error);
                 ExitCode::from(if is_refusal(&error) { 1 } else { 2 })
             }
         }
@@ -160,7 +172,8 @@ fn inspect(
 fn export(folder: &Path, group: GroupId) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let verdict = read(&log)?;
-    let bar = bar_beside_lines(verdict.entries, OF_ENTRIES);
+    let (.., outline) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
+    let bar = bar_beside_lines(entries_in(outline), OF_ENTRIES);
     read_entries(&log, (&verdict, [group]), &bar, |entry| print(&report::entry(entry)))
 }
 

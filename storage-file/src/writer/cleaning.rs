@@ -6,103 +6,125 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Op, StorageError};
 
-use super::{ENDING_PART, Writer};
+use super::Writer;
 use crate::operation::LogId;
 use crate::reader::read_extent;
-use crate::shared::lock;
 
 /// A log with more bytes is never small.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
 /// All small logs together take at most this fraction of the segments. That bounds how much more is written than was submitted.
 const SMALL_PART: u64 = 16;
-/// The most bytes in one step. Submitted batches wait for no more than that.
+/// The most bytes in one step, but for one large entry. Submitted batches wait for no more than that.
 const STEP_BYTES_MAX: u64 = 1 << 20;
+/// A step takes at most this fraction of a short segment.
+const STEP_PART: u64 = 8;
 
 /// What is left to do about old segments.
 #[derive(Default)]
 pub(super) struct Cleaning {
-    /// A segment was begun since the last plan.
-    pub(super) is_due: bool,
+    /// Whether the last plan was made in the current segment.
+    pub(super) is_planned: bool,
+    /// While the disk is full: the oldest needed segment when the last plan was made.
+    planned_when_full: Option<u64>,
     /// The segments before this one are to be freed.
     before: u64,
     /// The logs whose entries in them are still to be copied.
     logs: Vec<LogId>,
+    /// Whether the write group holds copies.
+    is_copying: bool,
+    /// How many segments copies have begun since large logs were last taken on.
+    segments_of_copies: u64,
 }
 
 impl Writer {
     /// Fills the write group, which must be done, with the next old entries, if any are to be copied. Returns whether it did.
     pub(crate) fn copy_forward(&mut self) -> Result<bool, StorageError> {
-        if std::mem::take(&mut self.cleaning.is_due) {
-            self.plan_cleaning();
+        let when_full = self.is_full().then(|| self.oldest_needed());
+        if !self.cleaning.is_planned || when_full != self.cleaning.planned_when_full {
+            (self.cleaning.is_planned, self.cleaning.planned_when_full) = (true, when_full);
+            self.plan_cleaning(when_full.is_some());
         }
-        if self.cleaning.logs.is_empty() || self.is_full() {
+        if self.cleaning.logs.is_empty() {
             return Ok(false);
         }
         self.group.clear();
-        // The end of a segment is left to the groups: a copy that waited for room would hold up their compactions.
-        let room = (self.capacity - self.end).saturating_sub(self.segment_bytes / ENDING_PART) / 2;
-        let mut copied = 0;
+        let mut left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_PART);
         while let Some(id) = self.cleaning.logs.last().copied()
-            && copied < STEP_BYTES_MAX
+            && left > 0
         {
-            let logs = self.shared.logs();
-            let old =
-                logs.get(id).map(|log| log.extents.before(self.cleaning.before, STEP_BYTES_MAX - copied));
-            drop(logs);
-            let mut old = old.unwrap_or_default();
-            let count = old.len();
-            let fits = old.iter().take_while(|extent| {
-                copied += u64::from(extent.bytes);
-                copied <= room
-            });
-            old.truncate(fits.count());
+            let old = self.shared.logs().get(id).map(|log| log.extents.before(self.cleaning.before, left));
             let mut batch = Batch::new();
-            for extent in &old {
-                read_extent(&*self.folder, extent)?.into_iter().for_each(|entry| batch.push(Op::Put(entry)));
+            for extent in old.unwrap_or_default() {
+                left = left.saturating_sub(extent.bytes.into());
+                read_extent(&*self.folder, &extent)?.into_iter().for_each(|entry| batch.push(Op::Put(entry)));
             }
             if !batch.is_empty() {
                 let log_op = id.selection().filter(|_| !mutated("file/copied-to-group-0"));
                 self.group.push(self.last_written, log_op, &batch, self.segment.seed);
-                self.has_compacted = true;
             }
-            if old.len() < count {
-                break;
-            }
-            if copied < STEP_BYTES_MAX {
+            if left > 0 {
                 self.cleaning.logs.pop();
             }
         }
-        Ok(!self.group.is_done())
+        self.cleaning.is_copying = !self.group.is_done();
+        Ok(self.cleaning.is_copying)
     }
 
-    /// Decides for each log with entries in a segment too many whether they are copied, or whether it is asked to take a snapshot.
-    fn plan_cleaning(&mut self) {
-        let (newest, segments_max) = (self.segment.header.seq, self.shared_segments_max);
-        let count = lock(&self.segments).len() as u64;
-        let logs = self.shared.logs();
-        self.cleaning.logs.clear();
-        if count <= segments_max || !logs.is_shared() {
+    /// Called once as much of the write group is written as had room.
+    pub(super) fn end_copying(&mut self) {
+        if !std::mem::take(&mut self.cleaning.is_copying) {
             return;
         }
-        let before = newest + 1 - segments_max;
-        let (groups, live_bytes) =
-            logs.iter().fold((0, 0), |(groups, bytes), (_, log)| (groups + 1, bytes + log.extents.bytes()));
-        let small_bytes = SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups);
-        // A group may be unable to take a snapshot, or not run at all. Copying is worth it while most of the log is dead.
-        let copies_all =
-            count > segments_max + segments_max / 2 && live_bytes <= count * self.segment_bytes / 2;
-        let mut overdue = Vec::new();
-        for (id, log) in logs.iter().filter(|(_, log)| !log.extents.before(before, 1).is_empty()) {
-            let is_small = log.extents.bytes() <= small_bytes;
-            if is_small || copies_all {
-                self.cleaning.logs.push(id);
-            }
-            if !is_small {
-                overdue.push(id.group);
-            }
+        self.has_compacted = true;
+        // A segment that copies have begun is no reason for more copies: that might never end.
+        let has_begun_one = !std::mem::replace(&mut self.cleaning.is_planned, true);
+        self.cleaning.segments_of_copies += u64::from(has_begun_one);
+        if !self.group.is_done() && !mutated("file/copy-waits-for-room") {
+            // A copy that waited for room would hold up the compactions that make some.
+            self.group.clear();
+            self.cleaning.logs.clear();
+            self.spare.set_lacking(false);
+        }
+    }
+
+    /// Decides for each log with entries in a segment too many whether they are copied, or whether it is asked to take a snapshot. On a
+    /// full disk the oldest segment is one too many: its file becomes the next.
+    fn plan_cleaning(&mut self, is_full: bool) {
+        let (oldest, newest) = (self.oldest_needed(), self.segment.header.seq);
+        let (count, segments_max) = (newest + 1 - oldest, self.shared_segments_max);
+        let before = if is_full { newest.min(oldest + 1) } else { (newest + 1).saturating_sub(segments_max) };
+        let logs = self.shared.logs();
+        self.cleaning.logs.clear();
+        if before <= oldest || !logs.is_shared() {
+            self.cleaning.segments_of_copies = 0;
+            return;
+        }
+        let (mut groups, mut live_bytes, mut old_bytes) = (0, 0, 0);
+        let mut old = Vec::new();
+        for (id, log) in logs.iter() {
+            let bytes = log.extents.bytes_before(before);
+            (groups, live_bytes, old_bytes) =
+                (groups + 1, live_bytes + log.extents.bytes(), old_bytes + bytes);
+            old.extend((bytes > 0).then_some((id, log.extents.bytes())));
         }
         drop(logs);
+        let small_bytes = SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups);
+        // A group may be unable to take a snapshot, or not run at all. Copying is worth it while most of the log is dead.
+        let copies_all = if is_full {
+            old_bytes <= (self.capacity - self.end) / 2
+        } else {
+            // Live entries may fill segments badly. So at least as much must be submitted again as the last copies took.
+            let count_max = segments_max + segments_max / 2 + 2 * self.cleaning.segments_of_copies;
+            count > count_max && live_bytes <= count * self.segment_bytes / 2
+        };
+        let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
+        self.cleaning.logs.extend(copied.map(|(id, _)| *id));
         self.cleaning.before = before;
+        let overdue = old.iter().filter(|(_, bytes)| *bytes > small_bytes);
+        let overdue: Vec<_> = overdue.map(|(id, _)| id.group).collect();
+        if copies_all || overdue.is_empty() {
+            self.cleaning.segments_of_copies = 0;
+        }
         self.shared.set_overdue(overdue);
     }
 }

@@ -122,7 +122,7 @@ impl Writer {
             self.encode(&head, 0, false);
         }
         self.is_fresh = true;
-        self.cleaning.is_due = true;
+        self.cleaning.is_planned = false;
         self.spare.set_lacking(false);
         let mut segments = lock(&self.segments);
         segments.push_back(self.segment.clone());

@@ -102,8 +102,8 @@ fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
 
 #[test]
 fn a_newer_format_and_one_that_was_given_up_are_refused_as_such() {
-    let newer = refusal_of_version(6, 6);
-    assert!(matches!(newer, StorageError::Version { found: 6, supported: 5, .. }), "{newer}");
+    let newer = refusal_of_version(7, 7);
+    assert!(matches!(newer, StorageError::Version { found: 7, supported: 6, .. }), "{newer}");
     let older = refusal_of_version(1, 1);
     assert!(matches!(older, StorageError::Version { found: 1, oldest: 2, .. }), "{older}");
     assert!(older.to_string().ends_with("reads version 2 and later, use the one that wrote it"), "{older}");

@@ -6,6 +6,8 @@
 //! quorate-log inspect FOLDER           its segments; --batches and --records for more, --json for programs
 //! quorate-log export FOLDER            the live entries, one JSON object a line
 //! ```
+//!
+//! In the folder of a host, `verify` checks all groups; `inspect` and `export` show the one named by `--group`.
 
 use std::process::ExitCode;
 
