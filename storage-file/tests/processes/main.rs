@@ -5,6 +5,10 @@
 #[allow(dead_code, reason = "these tests need some of it")]
 #[path = "../storage/harness.rs"]
 mod harness;
+#[cfg(feature = "tool")]
+#[allow(dead_code, reason = "these tests need some of it")]
+#[path = "../storage/groups/host.rs"]
+mod host;
 mod killed;
 #[cfg(feature = "tool")]
 mod tool;

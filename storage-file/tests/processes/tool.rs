@@ -9,6 +9,7 @@ use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, Snaps
 use serde_json::Value;
 
 use crate::harness::{block_on, copy_folder, open_at};
+use crate::host::{Host, mark, vote};
 use crate::writer::{OPTIONS, entries_in, entry, kill, listen, start};
 
 fn run(arguments: &[&str], folder: &Path) -> Output {
@@ -259,4 +260,61 @@ fn an_entry_that_is_not_what_was_proposed_is_found() {
     drop(log);
     let said = refusal(&["verify"], folder.path());
     assert!(said.contains("entry 3 (of 1 to 3): checksum "), "{said}");
+}
+
+fn lines_of(arguments: &[&str], folder: &Path) -> Vec<Value> {
+    let output = run(arguments, folder);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stdout).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn the_groups_of_a_host_are_verified_together_and_shown_one_by_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut host = Host::at(folder.path());
+    for (group, indices) in [(0, 1..=1), (7, 11..=13), (8, 21..=22), (9, 31..=31)] {
+        host.write(group, indices.map(entry).map(Op::Put).collect());
+    }
+    host.write(8, vote(1));
+    host.remove(9);
+    host.take_snapshot(8, 20, b"a state").unwrap();
+    host.write(8, [Op::SnapshotMark(mark(20))].into_iter().collect());
+    let store = host.restart(8).store;
+    drop(host);
+    // The next start joins all batches into one.
+    for _ in 0..2 {
+        let said = verify(folder.path());
+        assert!(said.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{said}");
+        let said = &lines_of(&["verify", "--json"], folder.path())[0];
+        let groups =
+            said["groups"].as_array().unwrap().iter().map(|it| (it["group"].as_u64(), it["last"].as_u64()));
+        assert!(groups.eq([(Some(7), Some(13)), (Some(8), Some(22))]) && said["entries"] == 6, "{said}");
+        for (group, indices) in [("0", 1..=1), ("7", 11..=13), ("8", 21..=22)] {
+            let index = |line: &Value| line["index"].as_u64().unwrap();
+            assert!(
+                lines_of(&["export", "--group", group], folder.path()).iter().map(index).eq(indices.clone())
+            );
+            let shown = lines_of(&["inspect", "--records", "--json", "--group", group], folder.path());
+            assert!(shown.iter().filter(|line| line["record"] == "put").map(index).eq(indices));
+            assert_eq!(shown.iter().any(|line| line["record"] == "hard state"), group == "8");
+        }
+        drop(Host::at(folder.path()));
+    }
+    for command in ["inspect", "export"] {
+        let removed = run(&[command, "--group", "9"], folder.path());
+        assert!(removed.status.code() == Some(2) && text(&removed.stderr).contains("this group has no log"));
+    }
+    std::fs::remove_dir_all(folder.path().join(format!("snapshots/8-{store}"))).unwrap();
+    let said = refusal(&["verify"], folder.path());
+    assert!(said.contains("in group 8, it continues a snapshot of entry 20"), "{said}");
+}
+
+#[test]
+fn errors_are_json_if_the_output_is() {
+    let (folder, _) = written();
+    flip_a_bit(&folder.path().join("IDENTITY"), 20);
+    for command in ["verify", "inspect"] {
+        let said: Value = serde_json::from_str(&refusal(&[command, "--json"], folder.path())).unwrap();
+        assert_eq!(said["error"], refusal_of_a_start(folder.path()));
+    }
 }

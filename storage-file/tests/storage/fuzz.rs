@@ -16,9 +16,10 @@ use crc32c::crc32c;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
+use crate::groups::host::{Host, small, snapshot_folders, write_groups};
 use crate::harness::*;
 
-const SHORT_RUNS: u64 = 12_000;
+const SHORT_RUNS: u64 = 15_000;
 const SNAPSHOTS: &str = "snapshots";
 
 /// A folder of a log: its files, with the snapshots' among them.
@@ -27,6 +28,9 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 fn files(disk: &SimulatedDisk) -> Files {
     let of = |folder: PathBuf| disk.names(&folder).into_iter().map(move |name| folder.join(name));
     let paths = of(FOLDER.into()).chain(of(Path::new(FOLDER).join(SNAPSHOTS)));
+    let of_groups =
+        snapshot_folders(disk).into_iter().map(|name| Path::new(FOLDER).join(SNAPSHOTS).join(name));
+    let paths = paths.chain(of_groups.flat_map(of));
     // These belong to a process, and to the place where the log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
     paths.filter_map(|path| Some((path.clone(), disk.bytes(path)?))).collect()
@@ -71,9 +75,15 @@ fn write_corpus(home: &Path) {
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         bytes[end - 100..=end].fill(0);
     });
-    for (name, disk) in
-        [("closed", written(5, 1)), ("compacted", written(77, 4)), ("killed", killed), ("torn", torn)]
-    {
+    let groups = SimulatedDisk::new(11);
+    write_groups(|| Host::on(&groups));
+    for (name, disk) in [
+        ("closed", written(5, 1)),
+        ("compacted", written(77, 4)),
+        ("killed", killed),
+        ("torn", torn),
+        ("with-groups", groups),
+    ] {
         let _ = fs::remove_dir_all(home.join(name));
         for (path, bytes) in files(&disk) {
             let to = home.join(name).join(path.strip_prefix(FOLDER).unwrap());
@@ -254,10 +264,50 @@ fn read(disk: &SimulatedDisk) -> Came {
     Came::Opened
 }
 
+/// As [`read`], as a host would. Every log can be removed, and the next has another id.
+fn read_groups(disk: &SimulatedDisk) -> Came {
+    let before = files(disk);
+    let mut host = match Host::open_in(disk.folder(FOLDER), small()) {
+        Ok(host) => host,
+        Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
+            assert!(files(disk) == before, "a log that is refused is left as it is");
+            return Came::Refused;
+        }
+        Err(error) => panic!("{error:?}"),
+    };
+    let contents = |host: &mut Host| {
+        let groups = host.groups();
+        let of_group = |group| {
+            let (recovered, entries) = (host.restart(group), host.entries(group));
+            assert!(matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })), "{entries:?}");
+            (group, recovered.store, recovered.outline, entries.ok(), host.snapshot(group).ok())
+        };
+        groups.into_iter().map(of_group).collect::<Vec<_>>()
+    };
+    let found = contents(&mut host);
+    drop(host);
+    let mut host = Host::on(disk);
+    assert_eq!(contents(&mut host), found, "what was accepted once is accepted again");
+    // A copy forward may come upon damaged entries.
+    if found.iter().all(|(.., entries, _)| entries.is_some()) {
+        for (group, store, ..) in found.into_iter().filter(|(group, ..)| *group != 0) {
+            host.remove(group);
+            assert_ne!(host.restart(group).store, store);
+        }
+    }
+    Came::Opened
+}
+
+/// Reads a folder of the corpus as its owner would.
+fn read_as(name: &str, disk: &SimulatedDisk) -> Came {
+    if name == "with-groups" { read_groups(disk) } else { read(disk) }
+}
+
 #[test]
 fn the_corpus_is_read_as_it_was_meant() {
-    let read: Vec<_> = corpus().iter().map(|(name, files)| (name.clone(), read(&disk_with(files)))).collect();
-    let names = ["closed", "compacted", "killed", "torn"];
+    let read: Vec<_> =
+        corpus().iter().map(|(name, files)| (name.clone(), read_as(name, &disk_with(files)))).collect();
+    let names = ["closed", "compacted", "killed", "torn", "with-groups"];
     assert_eq!(read, names.map(|name| (name.to_owned(), Came::Opened)));
     let (_, torn) = &corpus()[3];
     assert_eq!(open(&disk_with(torn), INLINE).unwrap().1.notes.len(), 1);
@@ -288,7 +338,7 @@ fn no_mutation_of_the_corpus_does_harm() {
                 }
             });
         }
-        match catch_unwind(AssertUnwindSafe(|| read(&disk))) {
+        match catch_unwind(AssertUnwindSafe(|| read_as(&corpus[which].0, &disk))) {
             Ok(came) => opened += u64::from(came == Came::Opened),
             Err(panic) => {
                 println!("run {run}, of {}", corpus[which].0);

@@ -1,13 +1,15 @@
 //! Data folders that earlier versions of this crate wrote, kept in `tests/golden`, are read as they were meant. If this
 //! fails, people's logs can no longer be opened.
 //!
-//! A folder for a new format version is written by `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`.
+//! A folder for a new format version is written by `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`, that of
+//! a host with a name such as `v6-groups`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use consensus_api::{Entry, Generation, LogSummary};
 
+use crate::groups::host::{Host, write_groups};
 use crate::harness::*;
 use crate::snapshots;
 
@@ -41,6 +43,19 @@ fn describe(path: &Path) -> String {
     description(&recovered.outline, &entries, &snapshot.unwrap_or_default())
 }
 
+/// The same for each group of a host.
+fn describe_groups(path: &Path) -> String {
+    let mut host = Host::at(path);
+    assert_eq!(host.recovered.notes, Vec::<String>::new());
+    let mut text = String::new();
+    for group in host.groups() {
+        let (recovered, snapshot) = (host.restart(group), host.snapshot(group).unwrap().unwrap_or_default());
+        writeln!(text, "group {group}, store {}", recovered.store).unwrap();
+        text += &description(&recovered.outline, &host.entries(group).unwrap(), &snapshot);
+    }
+    text
+}
+
 /// Two incarnations of a log, with all there is in the format.
 fn write(path: &Path) {
     let mut batches = batches(77, 44);
@@ -51,12 +66,18 @@ fn write(path: &Path) {
 #[test]
 fn golden_folders_of_every_version_are_read_as_they_were_meant() {
     if let Ok(version) = std::env::var("QUORATE_WRITE_GOLDEN") {
-        write(&folder(&version));
+        let has_groups = version.ends_with("groups");
+        if has_groups {
+            write_groups(|| Host::at(&folder(&version)));
+        } else {
+            write(&folder(&version));
+        }
         // These belong to the place where they were written.
         ["LOCK", "PLACE"].iter().for_each(|name| std::fs::remove_file(folder(&version).join(name)).unwrap());
         let scratch = tempfile::tempdir().unwrap();
         copy_folder(&folder(&version), scratch.path());
-        std::fs::write(folder(&version).with_extension("txt"), describe(scratch.path())).unwrap();
+        let meant = if has_groups { describe_groups(scratch.path()) } else { describe(scratch.path()) };
+        std::fs::write(folder(&version).with_extension("txt"), meant).unwrap();
     }
     for version in ["v2", "v3", "v4", "v5"] {
         let scratch = tempfile::tempdir().unwrap();
@@ -67,5 +88,32 @@ fn golden_folders_of_every_version_are_read_as_they_were_meant() {
             assert_eq!(describe(scratch.path()), meant, "{version}");
         }
         assert!(meant.lines().count() > 20, "{version}");
+    }
+}
+
+#[test]
+fn the_golden_folder_of_a_host_is_read_as_it_was_meant() {
+    let scratch = tempfile::tempdir().unwrap();
+    copy_folder(&folder("v6-groups"), scratch.path());
+    let meant = std::fs::read_to_string(folder("v6-groups.txt")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(describe_groups(scratch.path()), meant);
+    }
+    assert_eq!(meant.matches("group ").count(), 5);
+}
+
+#[test]
+fn the_folder_of_a_single_node_of_every_version_opens_as_a_host_with_group_0() {
+    for version in ["v2", "v3", "v4", "v5"] {
+        let scratch = tempfile::tempdir().unwrap();
+        copy_folder(&folder(version), scratch.path());
+        let meant = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
+        let as_host = describe_groups(scratch.path());
+        let store = open_at(scratch.path(), INLINE).unwrap().1.store;
+        assert_eq!(as_host, format!("group 0, store {store}\n{meant}"), "{version}");
+        // Group 0 keeps all of it when other groups have pushed the old segments out.
+        Host::at(scratch.path()).churn(1, 150);
+        assert!(!scratch.path().join("0000000000000014.wal").exists(), "{version}");
+        assert!(describe_groups(scratch.path()).starts_with(&as_host), "{version}");
     }
 }

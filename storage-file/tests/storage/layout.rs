@@ -7,6 +7,7 @@ use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::fuzz::put_crc;
+use crate::groups::host::{Host, small};
 use crate::harness::*;
 
 const STORE: u128 = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
@@ -91,21 +92,31 @@ fn batch(offset: u64, seq: u64, durable_seq: u64, prev: u32, operations: &[Vec<u
     (bytes, checksum)
 }
 
-fn segment_file() -> Vec<u8> {
+/// A segment with these batches, and the mark of a closed log.
+fn segment_of(version: u16, batches: &[&[Vec<u8>]]) -> Vec<u8> {
     let mut header = b"QRMWAL\r\n".to_vec();
-    header.put_u16_le(5);
-    header.put_u16_le(5);
+    header.put_u16_le(version);
+    header.put_u16_le(version);
     header.put_u32_le(0);
     header.put_u128_le(STORE);
     for number in [1, SALT, 8192, 0, 0, 1, 1] {
         header.put_u64_le(number);
     }
     let copy = header.clone();
-    let checksum = put_crc(&mut header, 12, &[&copy[..12], &copy[16..88]]);
-    let mut bytes = vec![0; 8192];
+    let mut checksum = put_crc(&mut header, 12, &[&copy[..12], &copy[16..88]]);
+    let mut bytes = vec![0; 4096];
     bytes[..88].copy_from_slice(&header);
     bytes[2048..2136].copy_from_slice(&header);
+    for (seq, operations) in (1..).zip(batches.iter().chain([&&[][..]])) {
+        let (encoded, own) = batch(bytes.len() as u64, seq, seq - 1, checksum, operations);
+        bytes.extend(encoded);
+        checksum = own;
+    }
+    bytes.resize(8192, 0xaa);
+    bytes
+}
 
+fn segment_file() -> Vec<u8> {
     let number = |number: u64| number.to_le_bytes().to_vec();
     let position = |index: u64, round: u64, node: u64| [number(index), number(round), number(node)].concat();
     let records = (1..=2).map(|index| {
@@ -125,16 +136,7 @@ fn segment_file() -> Vec<u8> {
         operation(4, &position(1, 3, 1)),
         operation(6, &number(2)),
     ];
-    let (first, checksum) = batch(4096, 1, 0, checksum, &first);
-    let second_at = 4096 + first.len();
-    let (second, checksum) = batch(second_at as u64, 2, 1, checksum, &second);
-    let third_at = second_at + second.len();
-    let (third, _) = batch(third_at as u64, 3, 2, checksum, &[]);
-    bytes[4096..second_at].copy_from_slice(&first);
-    bytes[second_at..third_at].copy_from_slice(&second);
-    bytes[third_at..third_at + third.len()].copy_from_slice(&third);
-    bytes[third_at + third.len()..].fill(0xaa);
-    bytes
+    segment_of(5, &[&first, &second])
 }
 
 fn spare_file() -> Vec<u8> {
@@ -174,4 +176,60 @@ fn the_identity_of_a_log_says_that_it_took_the_place_of_a_damaged_one() {
     file(&*disk.folder(FOLDER), "IDENTITY", &identity_file(2));
     file(&*disk.folder(FOLDER), "0000000000000001.wal", &segment_file());
     assert!(open(&disk, INLINE).unwrap().1.is_substitute);
+}
+
+fn of_log(kind: u8, group: u32, number: u64) -> Vec<u8> {
+    operation(kind, &[&group.to_le_bytes()[..], &number.to_le_bytes()].concat())
+}
+
+fn disk_of_a_host(batches: &[&[Vec<u8>]]) -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
+    file(&*disk.folder(FOLDER), "IDENTITY", &identity_file(1));
+    file(&*disk.folder(FOLDER), "0000000000000001.wal", &segment_of(6, batches));
+    disk
+}
+
+#[test]
+fn the_logs_of_a_host_written_by_hand_from_the_page_are_read() {
+    let vote = |text: &str| operation(2, text.as_bytes());
+    let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
+    let mut host = Host::on(&disk_of_a_host(&[
+        &[of_log(7, 5, 0), vote("of 5"), entries.clone(), of_log(7, 6, 0), vote("removed"), entries],
+        &[vote("overwritten")],
+        &[of_log(8, 6, 1), vote("of 0")],
+        &[of_log(7, 6, 1), of_log(7, 0, 0), operation(6, &9_u64.to_le_bytes())],
+        &[of_log(8, 0, 4)],
+    ]));
+    assert_eq!(host.groups(), [0, 5, 6]);
+    for (group, number, vote) in [(0, 0, Some("of 0")), (5, 0, Some("of 5")), (6, 1, None), (7, 4, None)] {
+        let recovered = host.restart(group);
+        assert_eq!(recovered.store, StoreId(STORE ^ (number << 32 | u128::from(group))));
+        assert_eq!(recovered.outline.hard_state.as_deref(), vote.map(str::as_bytes));
+        assert_eq!(recovered.outline.watermark, Index(if group == 0 { 9 } else { 0 }));
+        assert_eq!(host.entries(group).unwrap().len(), if group == 5 { 2 } else { 0 });
+    }
+}
+
+/// No program uses a number again, but a start must not read entries that it does not report.
+#[test]
+fn a_log_that_is_removed_and_selected_again_is_empty() {
+    let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
+    let mut host =
+        Host::on(&disk_of_a_host(&[&[of_log(7, 5, 0), entries, of_log(8, 5, 1), of_log(7, 5, 0)]]));
+    assert_eq!((host.restart(5).outline.last(), host.entries(5).unwrap()), (Index::ZERO, Vec::new()));
+}
+
+#[test]
+fn operations_on_logs_that_no_program_writes_are_refused() {
+    for (wrong, words) in [
+        (of_log(7, 0, 1), "no log of group 0 has the number 1"),
+        (of_log(7, 5, 1 << 63), "no log of group 5 has the number"),
+        (of_log(8, 5, u64::MAX), "no log of group 5 has the number"),
+        (operation(7, &[0; 11]), "shorter than its kind requires"),
+        (operation(8, &[0; 13]), "longer than its kind allows"),
+        (operation(9, &[0; 12]), "written by a newer version"),
+    ] {
+        let refusal = Host::open_in(disk_of_a_host(&[&[wrong]]).folder(FOLDER), small()).err().unwrap();
+        assert!(refusal.to_string().contains(words), "{refusal}");
+    }
 }

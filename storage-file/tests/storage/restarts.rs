@@ -106,3 +106,21 @@ fn a_start_outdates_older_copies_at_once() {
         assert_ne!(place(), before);
     }
 }
+
+/// The power fails while a segment is begun, and only its header reaches the disk. The vote is then only in older segments.
+#[test]
+fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
+    let (disk, mut log) = new_log(36, INLINE);
+    write(&mut log, 1, [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))].into_iter().collect());
+    write_entries(&mut log, 2..=2, 2000);
+    disk.kill();
+    drop(log);
+    assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"), "the second entry began a segment");
+    disk.damage(segment(3), |bytes| bytes[4096..].fill(0));
+    let (mut log, recovered) = open(&disk, INLINE).unwrap();
+    assert_eq!(recovered.outline.last(), Index(1));
+    write(&mut log, 1, [compact(1, 1)].into_iter().collect());
+    drop(log);
+    assert!(disk.bytes(segment(2)).is_none());
+    assert_eq!(open(&disk, INLINE).unwrap().1.outline.hard_state.as_deref(), Some(&7_u64.to_le_bytes()[..]));
+}

@@ -1,0 +1,162 @@
+//! Old segments are freed, whatever the groups do or leave undone.
+
+use consensus_api::{GroupId, LogStorage, Room};
+use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::simulated::SimulatedDisk;
+
+use super::host::*;
+use crate::harness::*;
+
+const BUSY: u32 = 100;
+
+/// Has the busy group write so much, and returns the most segments that there were, the spare included.
+fn most_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize {
+    let counts = (0..kibibytes / 4).map(|_| {
+        host.churn(BUSY, 4);
+        segments(disk).len()
+    });
+    counts.max().unwrap()
+}
+
+#[test]
+fn idle_groups_pin_no_segment() {
+    let disk = SimulatedDisk::new(1);
+    let mut host = Host::on(&disk);
+    let own = |group: u32| vec![entry(1, group.into(), 20), entry(2, group.into(), 30)];
+    for group in 0..4 {
+        host.write(group, put(own(group)));
+        host.write(group, vote(group.into()));
+    }
+    // One need not even run.
+    host.running.remove(&3);
+    let most = most_segments(&mut host, &disk, 400);
+    assert!(most <= 4 && disk.bytes(segment(25)).is_none(), "{most}: {:?}", segments(&disk));
+    assert_eq!(host.overdue, [], "nobody needs a snapshot for that");
+    assert!((0..4).all(|group| host.entries(group).unwrap() == own(group)));
+    disk.crash();
+    let mut host = Host::on(&disk);
+    for group in 0..4 {
+        assert_eq!(host.entries(group).unwrap(), own(group));
+        assert_eq!(host.restart(group).outline.hard_state.unwrap()[0], group as u8);
+    }
+}
+
+#[test]
+fn a_large_group_is_overdue_until_it_compacts() {
+    let disk = SimulatedDisk::new(2);
+    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(8)).unwrap();
+    host.write(1, put([entry(1, 1, 20)]));
+    host.write(2, put((1..=10).map(|index| entry(index, 1, 600))));
+    host.churn(BUSY, 60);
+    assert_eq!(host.overdue, [], "there is room for more segments");
+    host.churn(BUSY, 40);
+    assert!(
+        !host.overdue.is_empty() && host.overdue.iter().all(|group| *group == GroupId(2)),
+        "{:?}",
+        host.overdue
+    );
+    assert!(disk.bytes(segment(2)).is_some(), "it has time for its snapshot");
+    host.write(2, [compact(10, 1)].into_iter().collect());
+    assert!(disk.bytes(segment(2)).is_none());
+    host.overdue.clear();
+    host.churn(BUSY, 200);
+    assert_eq!(host.overdue, []);
+}
+
+#[test]
+fn a_large_group_that_never_compacts_is_copied_even_if_an_entry_is_longer_than_a_segment() {
+    let disk = SimulatedDisk::new(3);
+    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(4)).unwrap();
+    let kept: Vec<_> = (1..=12).map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 })).collect();
+    kept.chunks(3).for_each(|some| host.write(2, put(some.to_vec())));
+    let most = most_segments(&mut host, &disk, 600);
+    assert!(most <= 10, "{most}");
+    assert!(host.overdue.contains(&GroupId(2)));
+    disk.crash();
+    assert_eq!(Host::on(&disk).entries(2).unwrap(), kept);
+}
+
+/// Returns how many segments were ever begun for a group that keeps 90 entries of this size.
+fn segments_begun_for(bytes: usize) -> u64 {
+    let disk = SimulatedDisk::new(4);
+    let mut host =
+        Host::open_in(disk.folder(FOLDER), small().segment_bytes(64 << 10).shared_segments_max(4)).unwrap();
+    (1..=90).for_each(|index| host.write(2, put([entry(index, 1, bytes)])));
+    let newest = segments(&disk).pop().unwrap();
+    (1..1000).find(|seq| segment(*seq) == newest).unwrap()
+}
+
+#[test]
+fn a_log_that_is_mostly_alive_is_not_copied() {
+    // Three to a segment, besides the first segment and the spare.
+    assert_eq!(segments_begun_for(16_000), 32);
+}
+
+/// Each takes less than half of a segment, and no second one fits.
+#[test]
+fn entries_that_fill_segments_badly_are_not_copied_again_and_again() {
+    let begun = segments_begun_for(28_000);
+    assert!(begun < 4 * 90, "{begun}");
+}
+
+/// Files that cannot be removed must not be answered with ever more copies.
+#[test]
+fn copying_ends_although_no_segment_can_be_removed() {
+    let (disk, plan) = (SimulatedDisk::new(5), FaultPlan::default());
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    let failing = plan.clone();
+    plan.listen(move |operation, _| {
+        if operation == Operation::Name {
+            failing.fail(Operation::Name, 1, Failure::Error(std::io::ErrorKind::PermissionDenied));
+        }
+    });
+    (1..=12).for_each(|index| host.write(2, put([entry(index, 1, 3000)])));
+    host.churn(BUSY, 200);
+    let count = segments(&disk).len();
+    assert!(disk.bytes(segment(1)).is_some() && count < 70, "{count}");
+}
+
+/// The disk has room for fewer segments than are allowed.
+#[test]
+fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
+    let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small().shared_segments_max(8)).unwrap();
+    host.write(1, put([entry(1, 1, 20)]));
+    plan.set_room(Some(40 << 10));
+    host.churn(BUSY, 300);
+    host.submit(BUSY, vote(1)).unwrap();
+    host.work().unwrap();
+    assert_eq!(host.start(1).unwrap().log.room(), Room::Ample);
+    disk.crash();
+    assert_eq!(Host::on(&disk).entries(1).unwrap(), [entry(1, 1, 20)]);
+}
+
+#[test]
+fn a_copy_for_which_there_is_no_room_holds_up_no_compaction() {
+    let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
+    let config = small().shared_segments_max(64);
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
+    host.write(1, put([entry(1, 1, 14_000)]));
+    plan.set_room(Some(0));
+    while host.start(1).unwrap().log.room() == Room::Ample {
+        host.churn(BUSY, 1);
+    }
+    host.write(1, [compact(1, 1)].into_iter().collect());
+    assert!(disk.bytes(segment(2)).is_none(), "{:?}", segments(&disk));
+}
+
+/// Each start begins a segment, because the groups alone fill more than half of one.
+#[test]
+fn starts_alone_do_not_let_the_folder_grow() {
+    let disk = SimulatedDisk::new(8);
+    let mut host = Host::on(&disk);
+    host.write(1, put([entry(1, 1, 20)]));
+    (2..150).for_each(|group| drop(host.submit(group, vote(1))));
+    for _ in 0..20 {
+        host.work().unwrap();
+        disk.crash();
+        host = Host::on(&disk);
+    }
+    assert!(segments(&disk).len() <= 6 && disk.bytes(segment(15)).is_none(), "{:?}", segments(&disk));
+    assert_eq!(host.entries(1).unwrap(), [entry(1, 1, 20)]);
+}

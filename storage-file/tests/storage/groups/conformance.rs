@@ -1,0 +1,102 @@
+//! The log of one group keeps all promises of a log, while other groups write between its batches.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use consensus_api::{
+    Batch, GroupId, GroupStorage, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
+};
+use quorate_storage_file::disk::Folder;
+use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::{FileLogConfig, FileLogs, FileReader, GroupLog};
+use testkit::conformance;
+
+use super::host::small;
+use crate::harness::*;
+
+/// A group's log with its storage, and a neighbour that writes other entries at the same indices.
+struct Tenant {
+    group: GroupId,
+    /// Its own, and the neighbour's.
+    attached: Option<[GroupLog; 2]>,
+    logs: FileLogs,
+}
+
+impl Tenant {
+    fn open(folder: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
+        Ok(Self { group: GroupId(group), attached: None, logs: FileLogs::open_in(folder, config)? })
+    }
+
+    fn own(&self) -> &GroupLog {
+        &self.attached.as_ref().unwrap()[0]
+    }
+}
+
+impl LogStorage for Tenant {
+    type Reader = FileReader;
+
+    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
+        self.logs.attach(identity)?;
+        let (mut own, mut neighbour) = (self.logs.log(self.group)?, self.logs.log(GroupId(99))?);
+        neighbour.attach(identity)?;
+        let recovered = own.attach(identity)?;
+        self.attached = Some([own, neighbour]);
+        Ok(recovered)
+    }
+
+    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
+        let [own, neighbour] = self.attached.as_mut().unwrap();
+        neighbour.submit(seq, put([entry(seq.0 % 7 + 1, 9, 20)]))?;
+        own.submit(seq, batch)
+    }
+
+    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        // The group must learn of a failure from its own log.
+        drop(self.logs.poll_work(cx, &mut Vec::new()));
+        self.attached.as_mut().unwrap()[0].poll_durable(cx)
+    }
+
+    fn reader(&self) -> FileReader {
+        self.own().reader()
+    }
+
+    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
+        self.own().snapshots()
+    }
+}
+
+/// A new disk, with the threads of production.
+fn fresh(group: u32) -> impl FnMut() -> Tenant {
+    let disk = SimulatedDisk::new(1);
+    move || Tenant::open(disk.folder(FOLDER), small().inline(false), group).unwrap()
+}
+
+#[test]
+fn the_log_of_a_group_is_a_log() {
+    conformance::log_storage(|| fresh(7));
+}
+
+#[test]
+fn the_log_of_group_0_is_a_log() {
+    conformance::log_storage(|| fresh(0));
+}
+
+#[test]
+fn the_snapshots_of_a_group_are_snapshots() {
+    conformance::snapshot_storage(|| fresh(7));
+    conformance::snapshot_storage(|| fresh(0));
+}
+
+#[test]
+fn the_log_of_a_group_is_a_log_when_the_power_fails() {
+    conformance::crashing_log_storage(|| {
+        let disk = SimulatedDisk::new(1);
+        move |fails_at| {
+            disk.crash();
+            if let Some(operations) = fails_at {
+                power_fails_in(&disk, operations);
+            }
+            Tenant::open(disk.folder(FOLDER), small(), 7)
+        }
+    });
+}

@@ -1,0 +1,112 @@
+//! Folders of a single node and of a host: which program opens which, and what becomes of a damaged one.
+
+use std::collections::BTreeSet;
+
+use consensus_api::{LogSummary, StorageError};
+use quorate_storage_file::RecoveryMode;
+use quorate_storage_file::simulated::SimulatedDisk;
+
+use super::host::*;
+use crate::harness::*;
+
+/// The versions that a reader of the segments must know.
+fn versions(disk: &SimulatedDisk) -> BTreeSet<u8> {
+    let files = segments(disk).into_iter().filter_map(|path| disk.bytes(path));
+    files.filter(|bytes| bytes.starts_with(b"QRMWAL")).map(|bytes| bytes[10]).collect()
+}
+
+fn contents(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
+    disk.names(FOLDER).iter().map(|name| disk.bytes(format!("{FOLDER}/{name}"))).collect()
+}
+
+#[test]
+fn a_folder_with_only_group_0_stays_one_of_a_single_node() {
+    let (disk, batches) = (SimulatedDisk::new(1), batches(1, 120));
+    for some in batches.chunks(40) {
+        let mut host = Host::on(&disk);
+        some.iter().for_each(|batch| host.write(0, batch.clone()));
+        host.take_snapshot(0, 5, b"state").unwrap();
+        host.remove(7);
+        assert_eq!(host.overdue, []);
+    }
+    assert_eq!(versions(&disk), [5].into());
+    assert_holds(&disk, &batches, batches.len(), "as a single node");
+    assert!(crate::snapshots::latest(&open(&disk, INLINE).unwrap().0).unwrap().is_some());
+}
+
+#[test]
+fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
+    let disk = SimulatedDisk::new(2);
+    let is_refused = || {
+        let before = contents(&disk);
+        for confirmed in [RecoveryMode::Strict, RecoveryMode::Quarantine] {
+            let refusal =
+                open(&disk, quorate_storage_file::FileLogOptions { confirmed, ..INLINE }).unwrap_err();
+            assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
+            let words = "belongs to a host with several groups, not a single node; open it with `FileLogs`";
+            assert!(refusal.to_string().contains(words), "{refusal}");
+        }
+        assert!(contents(&disk) == before);
+    };
+    Host::on(&disk).write(7, vote(1));
+    is_refused();
+    // A single node would forget which ids were used.
+    let mut host = Host::on(&disk);
+    host.remove(7);
+    host.churn(0, 80);
+    drop(host);
+    assert_eq!(versions(&disk), [6].into());
+    is_refused();
+}
+
+/// Groups 0 to 2 with an entry and a snapshot each. Returns the offset of a byte of group 2's entry, in segment 2.
+fn three_groups(disk: &SimulatedDisk) -> usize {
+    let mut host = Host::on(disk);
+    for group in 0..3 {
+        host.write(group, put([entry(1, 1, 10), entry(2, 1, 10 + group as usize * 20)]));
+        host.take_snapshot(group, 1, b"state").unwrap();
+    }
+    drop(host);
+    disk.bytes(segment(2)).unwrap().windows(50).position(|bytes| bytes == [3; 50]).unwrap()
+}
+
+#[test]
+fn damage_to_one_group_is_refused_and_a_quarantine_gives_every_group_a_new_log() {
+    let disk = SimulatedDisk::new(3);
+    let at = three_groups(&disk);
+    let mut before = Host::on(&disk.fork(1));
+    disk.damage(segment(2), |bytes| bytes[at] ^= 1);
+    assert!(matches!(Host::open_in(disk.folder(FOLDER), small()), Err(StorageError::Corrupt { .. })));
+    let config = small().confirmed(RecoveryMode::Quarantine);
+    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    assert!(host.recovered.notes.concat().contains("was set aside"));
+    assert_eq!(host.groups(), [0; 0]);
+    for group in 0..3 {
+        let (old, new) = (before.restart(group), host.restart(group));
+        assert!(new.is_substitute && !old.is_substitute && new.store != old.store);
+        assert_eq!(new.outline, LogSummary::default());
+        assert_eq!(host.snapshot(group).unwrap().is_some(), group == 0);
+        host.write(group, vote(5));
+    }
+    assert_eq!(snapshot_folders(&disk).len(), 2, "nothing is deleted");
+    disk.crash();
+    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    assert!(host.restart(2).outline.hard_state.is_some());
+    assert_eq!(
+        [0, 2, 3].map(|group| host.restart(group).is_substitute),
+        [true, false, false],
+        "in a later process"
+    );
+}
+
+#[test]
+fn an_unsafe_cut_keeps_what_every_group_wrote_before_the_damage() {
+    let disk = SimulatedDisk::new(4);
+    let at = three_groups(&disk);
+    let store = Host::on(&disk.fork(1)).recovered.store;
+    disk.damage(segment(2), |bytes| bytes[at] ^= 1);
+    let config = small().confirmed(RecoveryMode::UnsafeTruncate(store));
+    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    assert_eq!([0, 1, 2].map(|group| host.entries(group).unwrap().len()), [2, 2, 0]);
+    assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");
+}

@@ -1,0 +1,424 @@
+//! Random histories of several groups, with a fault at every operation of the disk. Afterwards the folder holds what a simple model
+//! holds after some number of the steps, all acknowledged ones among them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::sync::Arc;
+
+use consensus_api::{Batch, GroupId, GroupStorage, LogRemoval, StorageError, StoreId};
+use futures::FutureExt;
+use quorate_storage_file::disk::{Folder, Volume};
+use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::simulated::SimulatedDisk;
+use testkit::conformance::Model;
+
+use super::host::{Host, small, snapshot_folders};
+use crate::harness::*;
+
+/// It writes at the start and never again, so its entries outlive their segment only as copies.
+const IDLE: u32 = 9;
+const BUSY: [u32; 4] = [0, 1, 2, u32::MAX - 1];
+/// Enough to outlast every full disk of these tests.
+const POLLS_MAX: usize = 50;
+
+enum Step {
+    Create(u32),
+    Write(u32, Batch),
+    Remove(u32),
+    /// The group stops, without waiting for its batches, and starts again.
+    Restart(u32),
+    Snapshot(u32),
+}
+
+/// The logs by group: the step that created each, and its content.
+#[derive(Clone)]
+struct Folded(BTreeMap<u32, (usize, Model)>);
+
+impl Folded {
+    fn of(steps: &[Step]) -> Self {
+        let mut logs = Self(BTreeMap::new());
+        steps.iter().enumerate().for_each(|(at, step)| logs.take(at, step));
+        logs
+    }
+
+    fn take(&mut self, at: usize, step: &Step) {
+        match step {
+            Step::Create(group) => drop(self.0.insert(*group, (at, Model::default()))),
+            Step::Write(group, batch) => {
+                batch.ops().iter().for_each(|op| self.0.get_mut(group).unwrap().1.write(op));
+            }
+            Step::Remove(group) => drop(self.0.remove(group)),
+            Step::Restart(_) | Step::Snapshot(_) => {}
+        }
+    }
+}
+
+fn history(seed: u64, count: usize) -> Vec<Step> {
+    let mut dice = Prng(seed);
+    let first = put([entry(1, 1, 30), entry(2, 1, 30)]);
+    let mut steps = vec![Step::Create(0), Step::Create(IDLE), Step::Write(IDLE, first)];
+    let (mut logs, mut to_write) = (Folded::of(&steps), BTreeMap::new());
+    while steps.len() < count {
+        let group = BUSY[dice.below(4) as usize];
+        let step = match (logs.0.get(&group), dice.below(24)) {
+            (None, _) => Step::Create(group),
+            (_, 0 | 1) if group != 0 => Step::Remove(group),
+            (_, 2) => Step::Restart(group),
+            (_, 3) => Step::Snapshot(group),
+            (Some((_, log)), 4..8) => {
+                Step::Write(group, [compact(log.last().prev().0, 1)].into_iter().collect())
+            }
+            (Some((life, _)), _) => {
+                let left = to_write.entry(*life).or_insert_with(|| batches(dice.roll(), count).into_iter());
+                Step::Write(group, left.next().unwrap())
+            }
+        };
+        logs.take(steps.len(), &step);
+        steps.push(step);
+    }
+    steps
+}
+
+/// What will show that a step is durable.
+enum Receipt {
+    Batch(u32, u64),
+    Removal(LogRemoval),
+}
+
+/// A history, and what the processes that went through it were told.
+#[derive(Clone)]
+struct Run<'a> {
+    steps: &'a [Step],
+    /// So many steps are acknowledged, or were found at a start.
+    acked: usize,
+    /// By the step that created a log: its id, and the step of its last finished snapshot.
+    stores: BTreeMap<usize, StoreId>,
+    snapshots: BTreeMap<usize, usize>,
+    dice: Prng,
+}
+
+impl<'a> Run<'a> {
+    const fn new(steps: &'a [Step], seed: u64) -> Self {
+        Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), dice: Prng(seed) }
+    }
+
+    /// One process: checks what it finds, and goes on for at most `count` steps, or until the disk fails. Undamaged logs are never refused.
+    fn live(&mut self, folder: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
+        let lived = Host::open_in(folder, small()).and_then(|mut host| {
+            let logs = self.check(&mut host)?;
+            let steps = self.acked..self.steps.len().min(self.acked.saturating_add(count));
+            let went = self.go(&mut host, logs, steps);
+            if host.work().is_err() {
+                let refuses = |group| host.submit(group, Batch::new()).is_err();
+                assert!(BUSY.into_iter().all(refuses), "a failure ends all logs");
+            }
+            went.map(|()| host)
+        });
+        assert!(!matches!(lived, Err(StorageError::Corrupt { .. })), "{:?}", lived.err());
+        lived
+    }
+
+    /// Finds the number of steps that the folder holds. From now on they count as acknowledged.
+    fn check(&mut self, host: &mut Host) -> Result<Folded, StorageError> {
+        let mut found = BTreeMap::new();
+        for group in host.groups().into_iter().chain([0]) {
+            found.insert(group, (host.start(group)?.recovered.clone(), host.entries(group)?));
+        }
+        // Group 0 exists from the start.
+        self.acked = self.acked.max(1);
+        let mut logs = Folded::of(&self.steps[..self.acked]);
+        let difference = |logs: &Folded| {
+            if !logs.0.keys().eq(found.keys()) {
+                return Some(format!("groups {:?} instead of {:?}", found.keys(), logs.0.keys()));
+            }
+            logs.0.iter().zip(found.values()).find_map(|((group, (life, model)), (recovered, entries))| {
+                let is_other = self.stores.get(life).is_some_and(|store| *store != recovered.store);
+                let differs = model.difference(&recovered.outline, entries);
+                Some(format!(
+                    "group {group}: {}",
+                    differs.or_else(|| is_other.then(|| "another id".to_owned()))?
+                ))
+            })
+        };
+        let (acked, first_difference) = (self.acked, difference(&logs));
+        while difference(&logs).is_some() {
+            let step = self.steps.get(self.acked);
+            logs.take(
+                self.acked,
+                step.unwrap_or_else(|| panic!("after {acked} steps: {first_difference:?}")),
+            );
+            self.acked += 1;
+        }
+        for (group, (life, _)) in &logs.0 {
+            let taken = host.snapshot(*group)?.map(|state| usize::from_le_bytes(state.try_into().unwrap()));
+            assert!(taken >= self.snapshots.get(life).copied(), "group {group} has lost a snapshot");
+            assert!(
+                taken.is_none_or(|taken| taken > *life),
+                "group {group} has the snapshot of an earlier log"
+            );
+        }
+        Ok(logs)
+    }
+
+    fn go(&mut self, host: &mut Host, mut logs: Folded, steps: Range<usize>) -> Result<(), StorageError> {
+        let (mut waiting, mut unpolled) = (VecDeque::new(), 0);
+        for at in steps {
+            let step = &self.steps[at];
+            logs.take(at, step);
+            match step {
+                Step::Create(group) => {
+                    let store = host.start(*group)?.recovered.store;
+                    assert!(
+                        self.stores.range(..at).all(|(_, earlier)| *earlier != store),
+                        "an id is used again"
+                    );
+                    self.stores.insert(at, store);
+                }
+                Step::Write(group, batch) => {
+                    waiting.push_back((at, Receipt::Batch(*group, host.submit(*group, batch.clone())?)));
+                }
+                Step::Remove(group) => {
+                    stop(host, *group, &mut waiting);
+                    waiting.push_back((at, Receipt::Removal(host.logs.remove(GroupId(*group)))));
+                }
+                Step::Restart(group) => {
+                    stop(host, *group, &mut waiting);
+                    for _ in 0..POLLS_MAX {
+                        let Err(StorageError::Full { .. }) = host.start(*group) else { break };
+                    }
+                    let outline = host.start(*group)?.recovered.outline.clone();
+                    assert_eq!(
+                        logs.0[group].1.difference(&outline, &host.entries(*group)?),
+                        None,
+                        "step {at}"
+                    );
+                }
+                Step::Snapshot(group) => {
+                    waiting.push_back((at, Receipt::Batch(*group, host.submit(*group, Batch::new())?)));
+                    self.settle(host, &mut waiting)?;
+                    if host.take_snapshot(*group, at as u64, &at.to_le_bytes()).is_ok() {
+                        self.snapshots.insert(logs.0[group].0, at);
+                    }
+                }
+            }
+            if unpolled == 0 {
+                self.poll(host, &mut waiting)?;
+                // Now and then a write that goes over several segments.
+                let most = if self.dice.below(6) == 0 { 30 } else { 4 };
+                unpolled = 1 + self.dice.below(most);
+            }
+            unpolled -= 1;
+        }
+        self.settle(host, &mut waiting)
+    }
+
+    fn poll(
+        &mut self,
+        host: &mut Host,
+        waiting: &mut VecDeque<(usize, Receipt)>,
+    ) -> Result<(), StorageError> {
+        host.work()?;
+        while let Some((at, receipt)) = waiting.front_mut() {
+            let is_durable = match receipt {
+                Receipt::Batch(group, seq) => host.durable(*group)? >= *seq,
+                Receipt::Removal(removal) => removal.now_or_never().transpose()?.is_some(),
+            };
+            if !is_durable {
+                break;
+            }
+            self.acked = *at + 1;
+            waiting.pop_front();
+        }
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        host: &mut Host,
+        waiting: &mut VecDeque<(usize, Receipt)>,
+    ) -> Result<(), StorageError> {
+        for _ in 0..POLLS_MAX {
+            self.poll(host, waiting)?;
+            if waiting.is_empty() {
+                return Ok(());
+            }
+        }
+        panic!("step {} never becomes durable", waiting[0].0)
+    }
+
+    /// Goes through the rest on a sound disk, and finds all of it after a crash.
+    fn finish(&mut self, disk: &SimulatedDisk) {
+        let host = self.live(disk.folder(FOLDER), usize::MAX).unwrap();
+        disk.crash();
+        drop(host);
+        let host = self.live(disk.folder(FOLDER), 0).unwrap();
+        let exists = |name: &String| {
+            host.running.iter().any(|(group, it)| *name == format!("{group}-{}", it.recovered.store))
+        };
+        assert!(snapshot_folders(disk).iter().all(exists), "{:?}", snapshot_folders(disk));
+    }
+}
+
+/// Stops a group. It is never told what becomes of its batches.
+fn stop(host: &mut Host, group: u32, waiting: &mut VecDeque<(usize, Receipt)>) {
+    waiting.retain(|(_, receipt)| !matches!(receipt, Receipt::Batch(of, _) if *of == group));
+    host.running.remove(&group);
+}
+
+const STEPS: usize = 130;
+
+#[test]
+fn a_history_has_all_that_these_tests_are_about() {
+    let (steps, disk) = (history(0, STEPS), SimulatedDisk::new(0));
+    Run::new(&steps, 0).finish(&disk);
+    assert!(disk.bytes(segment(4)).is_none(), "the idle group's entries were copied: {:?}", segments(&disk));
+    let count = |is: fn(&Step) -> bool| steps.iter().filter(|step| is(step)).count();
+    assert!(count(|step| matches!(step, Step::Create(_))) > BUSY.len() + 3, "groups are created again");
+    assert!(
+        count(|step| matches!(step, Step::Restart(_))) > 1
+            && count(|step| matches!(step, Step::Snapshot(_))) > 1
+    );
+}
+
+/// Interrupts every `stride`th operation, and then the recovery from that, twice.
+fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
+    let steps = history(seed, STEPS);
+    for operation in (1..).step_by(stride) {
+        let (disk, mut run) = (SimulatedDisk::new(seed << 32 | operation), Run::new(&steps, seed));
+        disk.set_volume(volume);
+        println!("seed {seed}, operation {operation}");
+        power_fails_in(&disk, operation);
+        drop(run.live(disk.folder(FOLDER), usize::MAX));
+        let is_past_the_end = disk.counts().operations < operation;
+        interrupt(&disk);
+        for _ in 0..2 {
+            power_fails_in(&disk, 1 + run.dice.below(50));
+            drop(run.live(disk.folder(FOLDER), usize::MAX));
+            disk.crash();
+        }
+        run.finish(&disk);
+        if is_past_the_end {
+            return assert!(operation > 150, "{operation}");
+        }
+    }
+}
+
+#[test]
+fn a_power_failure_loses_nothing_of_any_group() {
+    interrupt_everywhere(0, 5, Volume::default(), SimulatedDisk::crash);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_power_failure_at_any_operation_loses_nothing_of_any_group() {
+    (0..6).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::crash));
+    (6..8).for_each(|seed| interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn what_a_start_finds_after_a_kill_at_any_operation_outlives_the_power() {
+    (10..13).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::kill));
+}
+
+/// Lets the n-th operation of a kind fail, for every `stride`th n. Returns how often that ended the process.
+fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
+    let (steps, mut ended) = (history(seed, STEPS), 0);
+    for nth in (1..).step_by(stride) {
+        let (disk, plan, mut run) = (SimulatedDisk::new(nth), FaultPlan::default(), Run::new(&steps, seed));
+        println!("seed {seed}, {failure:?} of {operation:?} {nth}");
+        plan.fail(operation, nth, failure);
+        let host = run.live(plan.over(disk.folder(FOLDER)), usize::MAX);
+        ended += u64::from(host.is_err());
+        if nth % 2 == 0 {
+            disk.crash();
+        } else {
+            disk.kill();
+        }
+        run.finish(&disk);
+        if plan.count(operation) < nth {
+            break;
+        }
+    }
+    ended
+}
+
+#[test]
+fn a_failed_sync_loses_nothing_of_any_group() {
+    assert!(fail_everywhere(1, 5, Operation::Sync, Failure::Error(ErrorKind::Other)) > 5);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_failure_of_any_operation_loses_nothing_of_any_group() {
+    let (other, full) = (ErrorKind::Other, ErrorKind::StorageFull);
+    for (seed, (operation, failure, least)) in (20..).zip([
+        (Operation::Write, Failure::Error(other), 30),
+        (Operation::Write, Failure::ShortWrite(other), 30),
+        // That is waited out, unless it comes while the log is opened.
+        (Operation::Write, Failure::ShortWrite(full), 1),
+        (Operation::Write, Failure::Error(full), 1),
+        (Operation::Sync, Failure::Error(other), 30),
+        (Operation::Sync, Failure::Error(full), 20),
+        (Operation::FolderSync, Failure::Error(other), 5),
+        (Operation::Name, Failure::Error(other), 5),
+        (Operation::Read, Failure::Error(other), 5),
+    ]) {
+        let ended = fail_everywhere(seed, 1, operation, failure);
+        assert!(ended >= least, "{operation:?} {failure:?}: {ended}");
+    }
+}
+
+/// The disk fills up before every `stride`th step, and has room again after some refused writes.
+fn fill_everywhere(seed: u64, stride: usize) {
+    let steps = history(seed, STEPS);
+    for full_at in (1..STEPS).step_by(stride) {
+        let (disk, plan, mut run) = (SimulatedDisk::new(seed), FaultPlan::default(), Run::new(&steps, seed));
+        println!("seed {seed}, full at step {full_at}");
+        let mut host = run.live(plan.over(disk.folder(FOLDER)), full_at).unwrap();
+        plan.set_room_for_a_while(run.dice.below(3) * 6000, 1 + run.dice.below(40));
+        if full_at % 2 == 0 {
+            power_fails_in(&disk, 1 + run.dice.below(200));
+        }
+        let rest = full_at + 1;
+        let went = run.go(&mut host, Folded::of(&steps[..rest]), rest..STEPS);
+        assert!(went.is_ok() || full_at % 2 == 0, "a full disk is waited out: {went:?}");
+        disk.crash();
+        run.finish(&disk);
+    }
+}
+
+#[test]
+fn a_full_disk_loses_nothing_of_any_group() {
+    fill_everywhere(2, 9);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_disk_that_fills_at_any_step_loses_nothing_of_any_group() {
+    (30..36).for_each(|seed| fill_everywhere(seed, 1));
+}
+
+#[test]
+fn many_short_lives_lose_nothing_and_leave_few_files() {
+    for (seed, volume) in [(40, Volume::default()), (41, Volume::renumbering())] {
+        let (steps, disk) = (history(seed, 400), SimulatedDisk::new(seed));
+        disk.set_volume(volume);
+        let mut run = Run::new(&steps, seed);
+        for life in 0..150 {
+            if life % 3 == 0 {
+                power_fails_in(&disk, 1 + run.dice.below(40));
+            }
+            let host = run.live(disk.folder(FOLDER), life % 8);
+            match life % 4 {
+                0 => drop(host),
+                1 => disk.kill(),
+                _ => {}
+            }
+            disk.crash();
+            assert!(segments(&disk).len() <= 10, "{:?}", segments(&disk));
+        }
+        run.finish(&disk);
+    }
+}

@@ -1,0 +1,153 @@
+//! What the groups share, and what they do not.
+
+use std::future::poll_fn;
+use std::io::ErrorKind;
+use std::task::Poll;
+
+use consensus_api::{Batch, GroupStorage, LogStorage, Room, StorageError, WriteSeq};
+use futures::FutureExt;
+use quorate_storage_file::FileLogConfig;
+use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::simulated::SimulatedDisk;
+
+use super::host::*;
+use crate::harness::*;
+
+#[test]
+fn one_write_and_one_sync_serve_all_groups() {
+    let disk = SimulatedDisk::new(1);
+    let mut host = Host::open_in(disk.folder(FOLDER), small().segment_bytes(256 << 10)).unwrap();
+    let before = disk.counts();
+    (0..200).for_each(|group| drop(host.submit(group, put([entry(1, group.into(), 50)]))));
+    assert_eq!(host.durable(7).unwrap(), 0);
+    host.work().unwrap();
+    assert!((0..200).all(|group| host.durable(group).unwrap() == 1));
+    host.write(7, Batch::new());
+    assert_eq!((disk.counts().writes - before.writes, disk.counts().syncs - before.syncs), (1, 1));
+}
+
+#[test]
+fn a_batch_may_have_the_number_0() {
+    let mut host = Host::on(&SimulatedDisk::new(1));
+    host.start(1).unwrap().log.submit(WriteSeq(0), vote(1)).unwrap();
+    host.work().unwrap();
+    assert!(matches!(host.start(1).unwrap().log.poll_durable(&mut no_waker()), Poll::Ready(Ok(WriteSeq(0)))));
+}
+
+#[test]
+fn neighbours_on_disk_with_the_same_indices_are_not_mixed_up() {
+    let disk = SimulatedDisk::new(2);
+    let mut host = Host::on(&disk);
+    let own = |group: u32| (1..=5).map(|index| entry(index, group.into(), 10)).collect::<Vec<_>>();
+    for at in 0..5 {
+        (0..3).for_each(|group| drop(host.submit(group, put([own(group)[at].clone()]))));
+    }
+    host.work().unwrap();
+    // As written, as recovered, and as the first start has rewritten it.
+    for _ in 0..3 {
+        assert!((0..3).all(|group| host.entries(group).unwrap() == own(group)));
+        disk.crash();
+        host = Host::on(&disk);
+    }
+}
+
+#[test]
+fn a_batch_that_waits_for_room_is_not_reported_with_those_before_it() {
+    let (disk, plan) = (SimulatedDisk::new(3), FaultPlan::default());
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    plan.set_room(Some(0));
+    host.submit(1, vote(1)).unwrap();
+    host.submit(2, put([entry(1, 1, 100_000)])).unwrap();
+    host.work().unwrap();
+    assert_eq!((host.durable(1).unwrap(), host.durable(2).unwrap()), (1, 0));
+    assert_ne!(host.start(3).unwrap().log.room(), Room::Ample, "the disk is full for all");
+    host.running.remove(&2);
+    assert!(
+        matches!(host.start(2), Err(StorageError::Full { .. })),
+        "its log is not known before that is written"
+    );
+    plan.set_room(None);
+    assert_eq!(host.entries(2).unwrap(), [entry(1, 1, 100_000)]);
+}
+
+#[test]
+fn a_failed_sync_ends_every_log_with_its_words() {
+    let (disk, plan) = (SimulatedDisk::new(4), FaultPlan::default());
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    (1..=3).for_each(|group| host.write(group, vote(1)));
+    plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::Other));
+    host.submit(1, vote(2)).unwrap();
+    host.running.remove(&3);
+    let removal = host.logs.remove(3.into());
+    for failure in [host.work().err(), host.durable(1).err(), host.durable(2).err(), host.start(4).err()] {
+        assert!(failure.unwrap().to_string().contains("cannot sync"));
+    }
+    assert!(removal.now_or_never().unwrap().is_err());
+}
+
+/// Nobody polls unless woken, and the groups and the storage are in different threads.
+#[test]
+fn groups_in_threads_of_their_own_are_woken_and_lose_nothing() {
+    let disk = SimulatedDisk::new(5);
+    let mut host = Host::open_in(disk.folder(FOLDER), small().inline(false)).unwrap();
+    host.submit(9, put([entry(1, 9, 20)])).unwrap();
+    let mut writers = Vec::new();
+    for group in 0..4 {
+        host.start(group).unwrap();
+        let mut log = host.running.remove(&group).unwrap().log;
+        let (done, is_done) = futures::channel::oneshot::channel();
+        writers.push(is_done);
+        std::thread::spawn(move || {
+            for index in 1..=100 {
+                let mut batch = put([entry(index, group.into(), 300)]);
+                batch.push(compact(index - 1, 1));
+                log.submit(WriteSeq(index), batch).unwrap();
+                assert_eq!(block_on(poll_fn(|cx| log.poll_durable(cx))).unwrap(), WriteSeq(index));
+            }
+            drop(log);
+            done.send(()).unwrap();
+        });
+    }
+    let mut all = futures::future::try_join_all(writers);
+    let driven = poll_fn(|cx| {
+        host.logs.poll_work(cx, &mut host.overdue).unwrap();
+        all.poll_unpin(cx)
+    });
+    block_on(driven).unwrap();
+    drop(host);
+    let mut host = Host::on(&disk);
+    assert!((0..4).all(|group| host.entries(group).unwrap() == [entry(100, group.into(), 300)]));
+    assert_eq!(host.entries(9).unwrap(), [entry(1, 9, 20)]);
+}
+
+/// What a new segment repeats of them is longer than the short segment that follows a start.
+#[test]
+fn ten_thousand_groups_share_a_few_files() {
+    const GROUPS: u32 = 10_000;
+    let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
+    let config = FileLogConfig::default().segment_bytes(4 << 20).shared_segments_max(2).inline(true);
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
+    for group in 1..=GROUPS {
+        let mut batch = put([entry(2, group.into(), 1)]);
+        [hard_state(group.into()), compact(1, 1), consensus_api::Op::Watermark(consensus_api::Index(2))]
+            .into_iter()
+            .for_each(|op| batch.push(op));
+        host.submit(group, batch).unwrap();
+    }
+    host.work().unwrap();
+    for index in 1..=56 {
+        let mut batch = put([entry(index, 1, 256 << 10)]);
+        batch.push(compact(index, 1));
+        host.write(0, batch);
+    }
+    assert!(disk.bytes(segment(3)).is_none() && segments(&disk).len() <= 6, "{:?}", segments(&disk));
+    assert!(plan.open_files() <= 6 && snapshot_folders(&disk).is_empty());
+    assert!(disk.counts().syncs < 200, "{:?}", disk.counts());
+    disk.crash();
+    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    assert!(host.groups().into_iter().eq(0..=GROUPS));
+    for group in 1..=GROUPS {
+        assert_eq!(host.restart(group).outline.hard_state.unwrap()[..4], group.to_le_bytes());
+        assert_eq!(host.entries(group).unwrap(), [entry(2, group.into(), 1)]);
+    }
+}
