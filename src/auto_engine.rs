@@ -8,7 +8,7 @@ use crate::MultiPaxos;
 use crate::Paxos;
 #[cfg(feature = "raft")]
 use crate::Raft;
-use crate::{DefaultEngine, Engine, LogStorage, StartError, StateMachine, Transport};
+use crate::{DefaultEngine, Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
 
 /// The engine of a node for which none is named: the one whose log is there; where there is none yet, [`DefaultEngine`].
 ///
@@ -33,5 +33,17 @@ impl Choice for AutoEngine {
             Some(name) if name == Paxos::NAME.0 => builder.engine::<Paxos>().start(),
             _ => builder.engine_by_default::<DefaultEngine>().start(),
         }
+    }
+
+    fn name(of_log: Option<&str>) -> Option<EngineName> {
+        let enabled = [
+            #[cfg(feature = "raft")]
+            Raft::NAME,
+            #[cfg(feature = "multi-paxos")]
+            MultiPaxos::NAME,
+            #[cfg(feature = "paxos")]
+            Paxos::NAME,
+        ];
+        Some(enabled.into_iter().find(|name| Some(name.0) == of_log).unwrap_or(DefaultEngine::NAME))
     }
 }

@@ -182,10 +182,11 @@ pub use consensus_api::{
 #[doc(inline)]
 pub use node::Choice as EngineChoice;
 pub use node::{
-    AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, CompactionPolicy, LocalNetwork,
-    LocalTransport, MemoryLog, MemoryReader, NewCluster, NoStorage, NoTransport, NodeConfig, Options,
-    ReadLevel, Removal, SessionAnswer, SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery,
-    Upgrade, change_engine, restore_backup, write_backup,
+    AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, CompactionPolicy, GroupBuilder,
+    HostBuilder, HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryLogs,
+    MemoryReader, NewCluster, NoStorage, NoTransport, NodeConfig, Options, ReadLevel, Removal, SessionAnswer,
+    SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade, change_engine,
+    restore_backup, write_backup,
 };
 
 #[allow(deprecated, reason = "former names")]
@@ -264,3 +265,11 @@ pub type Node<S> = node::Node<S, AutoEngine>;
 /// A running node. [`Node::builder`] begins one, which needs an engine of your own. See [`node::Node`].
 #[cfg(not(feature = "__engine"))]
 pub type Node<S> = node::Node<S, NoEngine>;
+
+/// A process that is a member of many groups, each a [`Node`]. [`Host::builder`](node::Host::builder) begins one; [`node::Host`] has all methods.
+#[cfg(feature = "__engine")]
+pub type Host<E = AutoEngine> = node::Host<AutoEngine, E>;
+
+/// A process that is a member of many groups. It needs an engine of your own. See [`node::Host`].
+#[cfg(not(feature = "__engine"))]
+pub type Host<E = NoEngine> = node::Host<NoEngine, E>;

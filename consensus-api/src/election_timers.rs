@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{NodeId, Prng, Time, Timing};
+use crate::{Membership, NodeId, Prng, Time, Timing};
 
 /// The timers of a member whose engine has a leader. No part of an engine's fingerprint: two states that differ only
 /// here are the same state of the protocol.
@@ -96,6 +96,26 @@ impl ElectionTimers {
     pub fn hear_leader(&mut self) {
         (self.contact, self.early) = (self.now, None);
         self.election = self.now + self.timeout;
+    }
+
+    /// The host of `leader` vouched for it at that time, in place of a heartbeat to `node`.
+    ///
+    /// If that host dies, thousands of groups lose their leader at the same moment, and with random timeouts some would split their votes.
+    /// So each of the other voters gets a part of the range to itself, in an order that differs from group to group.
+    pub fn hear_pulse(&mut self, at: Time, (node, leader): (NodeId, NodeId), members: &Membership) {
+        if at <= self.contact {
+            return;
+        }
+        let others = || members.voters().iter().filter(|voter| **voter != leader);
+        let (count, place) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
+        let first = Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
+        let turn = (place.unwrap_or_default() as u32 + first) % count;
+        let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
+        (self.contact, self.early) = (at, None);
+        self.election = at
+            + min
+            + max.saturating_sub(min) / count * turn
+            + self.timeout.saturating_sub(min) / (2 * count);
     }
 
     /// Whether `since` lies at least the shortest election timeout back.

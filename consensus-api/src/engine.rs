@@ -93,6 +93,26 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         Some(true)
     }
 
+    /// Whether heartbeats would change nothing now: this member leads or follows, all it holds is committed, and nothing is under way. A
+    /// leader also needs every member that answers to be up to date. Then a host may withhold [`Event::Tick`], and call
+    /// [`hear_pulse`](Self::hear_pulse) instead. By default an engine never rests.
+    #[doc(alias("quiesce", "hibernate"))]
+    fn may_rest(&self) -> bool {
+        false
+    }
+
+    /// The heartbeat that this leader would send to `member` now. The member may get it at any later time, and its answer is dropped.
+    fn heartbeat(&self, member: NodeId) -> Option<Self::Message> {
+        let _ = member;
+        None
+    }
+
+    /// The host of `member` was alive at that time, which is not later than the next step. A follower counts that as contact with its leader,
+    /// if `member` is that; a leader as contact for its quorum. It may only delay elections and stepping down: no lease may rest on it.
+    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+        let _ = (member, at);
+    }
+
     /// Panics unless this state is sound by itself.
     fn check(&self) -> u64;
 

@@ -50,6 +50,14 @@ pub enum StartError {
         /// What does not fit.
         problem: String,
     },
+    /// A host cannot start this group.
+    #[error("group {group} {problem}")]
+    Group {
+        /// The group.
+        group: GroupId,
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
     /// There is no tokio runtime.
     #[error(
         "a node must be started within a tokio runtime: call `start` from an async function, or enter one first"

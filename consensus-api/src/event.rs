@@ -192,8 +192,13 @@ pub struct Effects<M> {
 impl<M> Effects<M> {
     /// No effects. The first write will be number 1.
     pub const fn new() -> Self {
+        Self::after(WriteSeq(0))
+    }
+
+    /// No effects, of an engine whose last write had this number.
+    pub const fn after(seq: WriteSeq) -> Self {
         Self {
-            seq: WriteSeq(0),
+            seq,
             batch: Batch::new(),
             sends: Vec::new(),
             committed: Index::ZERO,

@@ -23,7 +23,8 @@
 //!   the driver's task, if an option says so, or if the state machine never blocks and has proven quick.
 //! * `Driver`: one task that takes in events, lets the replica advance, and carries out its outputs.
 //! * [`Node`]: the handle users hold; [`Builder`] makes one.
-//! * Parts to assemble a node from within one process: [`MemoryLog`], [`LocalNetwork`], [`SystemClock`].
+//! * [`Host`]: many groups in one process, each a [`Node`].
+//! * Parts to assemble a node from within one process: [`MemoryLog`], [`MemoryLogs`], [`LocalNetwork`], [`SystemClock`].
 //!
 //! # What holds
 //!
@@ -48,9 +49,12 @@ mod cluster_version;
 mod driver;
 #[cfg(test)]
 mod fixtures;
+mod groups;
 mod handle;
+mod host;
 mod local_network;
 mod memory_log;
+mod memory_logs;
 mod message;
 mod meter;
 mod options;
@@ -58,6 +62,7 @@ mod panics;
 mod read_level;
 mod replica;
 mod reply;
+mod small_map;
 mod snapshot_header;
 mod start;
 mod status;
@@ -67,8 +72,14 @@ pub use applier::{Applier, PointInTime};
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use handle::Node;
+pub use host::builder::HostBuilder;
+pub use host::channel::HostChannel;
+pub use host::config::HostConfig;
+pub use host::group::GroupBuilder;
+pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
+pub use memory_logs::MemoryLogs;
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
 pub use options::{ApplyOn, CompactionPolicy, NodeConfig, Options, SnapshotSource};

@@ -43,6 +43,19 @@ impl MemoryLog {
     pub fn new() -> Self {
         Self::default()
     }
+
+    /// An empty log with this id.
+    pub(crate) fn of_store(store: StoreId) -> Self {
+        Self {
+            shared: Arc::new(Mutex::new(Contents { store: Some(store), ..Contents::default() })),
+            ..Self::default()
+        }
+    }
+
+    /// The same log, for another owner.
+    pub(crate) fn reopened(&self) -> Self {
+        Self { shared: self.shared.clone(), ..Self::default() }
+    }
 }
 
 impl LogStorage for MemoryLog {

@@ -55,7 +55,7 @@ impl Default for CompactionPolicy {
 
 /// Options of a node, for programs that write them out field by field. So no field can be added: [`NodeConfig`] has all, and setters. A
 /// value outside of its range is refused at the start; where no range is stated, any value is valid.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
     /// Heartbeats and elections. `heartbeat`: 1 ms or more, 100 ms by default. `election_timeout_min`: at least twice that, 1 s by default.
     /// `election_timeout_max`: from there to 1,000,000 days, 2 s by default.

@@ -115,6 +115,7 @@ mod raft;
 mod reads;
 mod recovery;
 mod replication;
+mod rest;
 mod snapshot;
 mod transfer;
 

@@ -192,6 +192,18 @@ impl Engine for Raft {
         self.timers.hears(leading.peer(member)?.contact.0)
     }
 
+    fn may_rest(&self) -> bool {
+        self.is_idle()
+    }
+
+    fn heartbeat(&self, member: NodeId) -> Option<Message> {
+        self.heartbeat_to(member)
+    }
+
+    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+        self.on_pulse(member, at);
+    }
+
     fn check(&self) -> u64 {
         invariants::check(self)
     }

@@ -354,7 +354,13 @@ fn commit_known_to(log: &TrackedLog, commit: Index, peer: &Peer) -> (Index, Gene
     log.generation_at(commit).map_or((Index::ZERO, Generation::ZERO), |generation| (commit, generation))
 }
 
-fn heartbeat_message(term: Term, log: &TrackedLog, commit: Index, peer: &Peer, round: ReadRound) -> Message {
+pub(crate) fn heartbeat_message(
+    term: Term,
+    log: &TrackedLog,
+    commit: Index,
+    peer: &Peer,
+    round: ReadRound,
+) -> Message {
     let (commit, commit_generation) = commit_known_to(log, commit, peer);
     Message { term, body: Body::Heartbeat { commit, commit_generation, round } }
 }

@@ -6,6 +6,7 @@ mod addresses;
 mod backups;
 mod endings;
 mod faults;
+mod hosts;
 mod leadership;
 mod ledger;
 mod machines;
@@ -34,6 +35,16 @@ tests::on_every_engine! { tests::mount:
         a_full_disk_refuses_requests_and_takes_them_again_once_there_is_room,
         a_full_disk_of_one_member_leaves_the_others_at_work,
         a_member_whose_disk_is_full_still_votes needs Leader,
+    }
+    hosts {
+        groups_on_one_port_and_one_log_keep_apart_and_outlast_a_restart,
+        idle_groups_rest_and_wake_for_a_request needs Leader,
+        a_group_starts_once_and_again_after_it_has_stopped_or_was_removed,
+        a_node_without_a_host_is_a_member_of_group_0,
+        a_state_machine_that_hangs_stops_no_other_group,
+        requests_of_all_groups_share_the_budget_of_their_host,
+        a_host_refuses_with_the_remedy,
+        a_host_ends_with_its_groups_and_frees_its_folder,
     }
     writes {
         a_member_with_short_frames_takes_the_long_commands_of_others,

@@ -5,6 +5,7 @@ pub(crate) mod divergence;
 pub(crate) mod fallback_runtime;
 pub(crate) mod placement;
 pub(crate) mod point_in_time;
+pub(crate) mod pool;
 pub(crate) mod proofreading;
 pub(crate) mod sessions;
 #[cfg(test)]

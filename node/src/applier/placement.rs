@@ -3,6 +3,8 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use consensus_api::StateMachine;
+
 use crate::options::ApplyOn;
 
 /// Where a state machine runs: as an option says, or by how long its work takes.
@@ -49,6 +51,15 @@ pub(crate) const COMMANDS_MAX: u32 = 5000;
 const AWAY: u32 = 100;
 
 impl Placement {
+    /// Where the option says, if it is set. Otherwise on a thread if the state machine may wait, and by how long its work takes if not.
+    pub(crate) fn of(machine: &impl StateMachine, set: Option<ApplyOn>, heartbeat: Duration) -> Self {
+        match set {
+            Some(on) => Self::set(on),
+            None if machine.applied().is_some() || machine.may_block() => Self::set(ApplyOn::Thread),
+            None => Self::measured(heartbeat),
+        }
+    }
+
     /// Where the option says.
     pub(crate) const fn set(on: ApplyOn) -> Self {
         Self { on, trial: None, answering: Duration::ZERO }

@@ -6,14 +6,15 @@ use std::{mem, thread};
 use consensus_api::{
     Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
 };
+use futures::channel::mpsc::UnboundedSender;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
 use crate::applier::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::placement::Placement;
+use crate::applier::pool::Pool;
 use crate::applier::{Applier, PointInTime, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::handle::share::Share;
@@ -63,20 +64,49 @@ pub(crate) struct Worker<S: StateMachine> {
     proofreads: bool,
     /// Where it runs.
     pub(crate) placement: Placement,
+    /// The threads that write snapshots, if they are shared.
+    writers: Option<Arc<Pool>>,
     failed: bool,
 }
 
-impl<S: StateMachine> Worker<S> {
-    /// A worker, and what its owner holds as long as it needs the worker.
+/// A worker with nothing to do, and no way to report.
+pub(crate) struct PackedWorker<S> {
+    applier: Applier<S>,
+    snapshots: Arc<dyn SnapshotStorage>,
+    runtime: Handle,
+    placement: Placement,
+    proofreads: bool,
+}
+
+impl<S: StateMachine> PackedWorker<S> {
     pub(crate) fn new(
         applier: Applier<S>,
         snapshots: Arc<dyn SnapshotStorage>,
-        (feedback, runtime): (UnboundedSender<Feedback>, Handle),
+        runtime: Handle,
         (placement, proofreads): (Placement, bool),
-    ) -> (Self, watch::Sender<()>) {
+    ) -> Self {
+        Self { applier, snapshots, runtime, placement, proofreads }
+    }
+
+    /// That of the snapshot that was restored at the start, if any.
+    pub(crate) fn log_time(&self) -> LogTime {
+        self.applier.log_time()
+    }
+
+    pub(crate) fn snapshots(&self) -> &Arc<dyn SnapshotStorage> {
+        &self.snapshots
+    }
+
+    /// A worker, and what its owner holds as long as it needs the worker.
+    pub(crate) fn unpack(
+        self,
+        feedback: UnboundedSender<Feedback>,
+        writers: Option<Arc<Pool>>,
+    ) -> (Worker<S>, watch::Sender<()>) {
+        let Self { applier, snapshots, runtime, placement, proofreads } = self;
         let (hold, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
-        let worker = Self {
+        let worker = Worker {
             applier,
             snapshots,
             feedback,
@@ -86,11 +116,18 @@ impl<S: StateMachine> Worker<S> {
             version,
             proofreads,
             placement,
+            writers,
             failed,
         };
-        // A snapshot may have been restored at the start.
-        worker.report(Feedback::LogTime(worker.applier.log_time()));
         (worker, hold)
+    }
+}
+
+impl<S: StateMachine> Worker<S> {
+    /// Once all its work is done and reported.
+    pub(crate) fn pack(self) -> PackedWorker<S> {
+        let Self { applier, snapshots, runtime, placement, proofreads, .. } = self;
+        PackedWorker { applier, snapshots, runtime, placement, proofreads }
     }
 
     /// Does the given work, and adds its feedback.
@@ -218,9 +255,13 @@ impl<S: StateMachine> Worker<S> {
             };
             drop(snapshots);
             // The node may have stopped meanwhile.
-            let _ = feedback.send(taken);
+            let _ = feedback.unbounded_send(taken);
             drop(ends);
         };
+        if let Some(writers) = &self.writers {
+            self.writing = Some(writing);
+            return writers.run(write);
+        }
         match thread::Builder::new().name("quorate-snapshot".to_owned()).spawn(write) {
             Ok(_) => self.writing = Some(writing),
             Err(error) => self.report(Feedback::SnapshotTaken(Err(error.to_string()))),
@@ -236,7 +277,7 @@ impl<S: StateMachine> Worker<S> {
 
     pub(crate) fn report(&self, feedback: Feedback) {
         // The node may have stopped meanwhile.
-        let _ = self.feedback.send(feedback);
+        let _ = self.feedback.unbounded_send(feedback);
     }
 }
 

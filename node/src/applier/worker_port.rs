@@ -1,16 +1,18 @@
-//! [`WorkerPort`]: hands work to a worker, on the node's task or on a thread.
+//! [`WorkerPort`]: hands work to a worker, on the node's task, on a thread, or on the threads of a host.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
-use consensus_api::{Failure, StateMachine};
+use consensus_api::{Failure, NodeId, SnapshotStorage, StateMachine};
+use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;
 
 use crate::applier::block_on::{beside, block_on};
 use crate::applier::placement::COMMANDS_MAX;
-use crate::applier::worker::{ApplyWorkOf, Feedback, Work, Worker};
+use crate::applier::pool::Pools;
+use crate::applier::worker::{ApplyWorkOf, Feedback, PackedWorker, Work, Worker};
 use crate::handle::ticket::ReadTicket;
 use crate::options::ApplyOn;
 use crate::panics::caught;
@@ -18,9 +20,18 @@ use crate::replica::ApplyWork;
 
 pub(crate) struct WorkerPort<S: StateMachine> {
     executor: Executor<S>,
-    name: String,
+    threads: Threads,
+    pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     /// Dropped with the node, whatever ends it: then its snapshot is not finished.
     owner: watch::Sender<()>,
+}
+
+/// Where work goes that does not belong on the node's task.
+pub(crate) enum Threads {
+    /// To a thread of this node's own.
+    Own(NodeId),
+    /// To those of its host.
+    Shared(Arc<Pools>),
 }
 
 /// What runs the worker.
@@ -29,6 +40,8 @@ enum Executor<S: StateMachine> {
     Inline(Box<Worker<S>>),
     /// On a thread, which returns the worker once that belongs on the node's task.
     Thread { work: mpsc::Sender<Work<S>>, back: oneshot::Receiver<Returned<S>> },
+    /// On a thread of the host, which returns the worker after one turn. So a busy state machine keeps no thread from the others.
+    Pool { back: oneshot::Receiver<Box<Worker<S>>>, waiting: Vec<Work<S>> },
     /// No thread could be had, and the worker must not run here.
     Gone,
 }
@@ -41,15 +54,37 @@ struct Returned<S: StateMachine> {
 }
 
 impl<S: StateMachine> WorkerPort<S> {
+    /// A port whose worker is on the node's task, and the reports that it makes from elsewhere.
+    pub(crate) fn new(worker: PackedWorker<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
+        let ((feedback, reports), snapshots) = (unbounded(), worker.snapshots().clone());
+        let writers =
+            if let Threads::Shared(pools) = &threads { Some(pools.snapshots.clone()) } else { None };
+        let (worker, owner) = worker.unpack(feedback, writers);
+        (Self { executor: Executor::Inline(Box::new(worker)), threads, snapshots, owner }, reports)
+    }
+
+    /// Starts the node's own thread, if the worker belongs there.
+    ///
     /// # Errors
-    /// The system's, when the worker needs a thread and gets none.
-    pub(crate) fn new((worker, owner): (Worker<S>, watch::Sender<()>), name: String) -> io::Result<Self> {
-        let (worker, mut port) = (Box::new(worker), Self { executor: Executor::Gone, name, owner });
-        match worker.placement.on() {
-            ApplyOn::Inline => port.executor = Executor::Inline(worker),
-            ApplyOn::Thread => port.send_away(worker).map_err(|(error, _)| error)?,
+    /// The system's, when it grants none.
+    pub(crate) fn place(&mut self) -> io::Result<()> {
+        match (mem::replace(&mut self.executor, Executor::Gone), &self.threads) {
+            (Executor::Inline(worker), Threads::Own(_)) if worker.placement.on() == ApplyOn::Thread => {
+                return self.send_away(worker).map_err(|(error, _)| error);
+            }
+            (executor, _) => self.executor = executor,
         }
-        Ok(port)
+        Ok(())
+    }
+
+    /// Whether the worker is on the node's task, and so has no work.
+    pub(crate) const fn is_idle(&self) -> bool {
+        matches!(self.executor, Executor::Inline(_))
+    }
+
+    /// `None` unless it [is idle](Self::is_idle).
+    pub(crate) fn pack(self) -> Option<PackedWorker<S>> {
+        if let Executor::Inline(worker) = self.executor { Some(worker.pack()) } else { None }
     }
 
     /// Hands over work, and empties `works`. A worker on this task adds its feedback at once. Returns `false` if the worker is gone.
@@ -81,20 +116,39 @@ impl<S: StateMachine> WorkerPort<S> {
 
     /// If a thread has returned the worker, does the work that came too late for the thread. Returns `false` if the worker is gone.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
-        let Executor::Thread { back, .. } = &mut self.executor else { return true };
-        match back.try_recv() {
-            Ok(Returned { worker, works }) => {
-                self.executor = Executor::Inline(worker);
-                works.try_iter().all(|work| self.hand_over(work, feedback))
+        let returned = match &mut self.executor {
+            Executor::Thread { back, .. } => {
+                back.try_recv().map(|back| (back.worker, back.works.try_iter().collect()))
             }
-            Err(state) => state == TryRecvError::Empty,
+            Executor::Pool { back, waiting } => back.try_recv().map(|worker| (worker, mem::take(waiting))),
+            Executor::Inline(_) | Executor::Gone => return true,
+        };
+        match (returned, &self.threads) {
+            (Ok((worker, works)), Threads::Shared(pools))
+                if !works.is_empty() && worker.placement.on() == ApplyOn::Thread =>
+            {
+                self.executor = take_turn(pools, worker, works);
+                true
+            }
+            (Ok((worker, works)), _) => {
+                self.executor = Executor::Inline(worker);
+                works.into_iter().all(|work| self.hand_over(work, feedback))
+            }
+            (Err(state), _) => state == TryRecvError::Empty,
         }
     }
 
     fn hand_over(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
-        if let Executor::Inline(worker) = &self.executor
-            && (needs_thread || worker.placement.on() == ApplyOn::Thread)
+        let leaves = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
+        if leaves
+            && let Threads::Shared(pools) = &self.threads
+            && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
+        {
+            self.executor = take_turn(pools, worker, vec![work]);
+            return true;
+        }
+        if leaves
             && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
             && let Err((error, worker)) = self.send_away(worker)
         {
@@ -111,6 +165,7 @@ impl<S: StateMachine> WorkerPort<S> {
         match &mut self.executor {
             Executor::Inline(worker) => worker.carry_out(work, feedback),
             Executor::Thread { work: works, .. } => return works.send(work).is_ok(),
+            Executor::Pool { waiting, .. } => waiting.push(work),
             Executor::Gone => return false,
         }
         true
@@ -128,7 +183,9 @@ impl<S: StateMachine> WorkerPort<S> {
                 run(worker, works, home);
             }
         };
-        if let Err(error) = thread::Builder::new().name(self.name.clone()).spawn(run) {
+        let name =
+            if let Threads::Own(node) = self.threads { format!("apply-{node}") } else { String::new() };
+        if let Err(error) = thread::Builder::new().name(name).spawn(run) {
             return Err((error, worker));
         }
         self.executor = match hand.send(worker) {
@@ -139,7 +196,14 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Lets the worker finish its work, and waits for it. Returns a worker of the node's task, because its state may take long to drop.
-    pub(crate) async fn end(self) -> Option<Box<Worker<S>>> {
+    pub(crate) async fn end(mut self) -> Option<Box<Worker<S>>> {
+        while let Executor::Pool { back, waiting } = &mut self.executor {
+            let (worker, works) = (back.await.ok()?, mem::take(waiting));
+            self.executor = match &self.threads {
+                Threads::Shared(pools) if !works.is_empty() => take_turn(pools, worker, works),
+                _ => Executor::Inline(worker),
+            };
+        }
         let Self { executor, owner, .. } = self;
         let mut worker = match executor {
             Executor::Inline(worker) => worker,
@@ -153,12 +217,26 @@ impl<S: StateMachine> WorkerPort<S> {
                 };
                 beside(finish).await.ok()?
             }
-            Executor::Gone => return None,
+            Executor::Pool { .. } | Executor::Gone => return None,
         };
         worker.written().await;
         drop(owner);
         Some(worker)
     }
+}
+
+/// Has a thread of the pool do this work, and return the worker.
+fn take_turn<S: StateMachine>(pools: &Pools, mut worker: Box<Worker<S>>, works: Vec<Work<S>>) -> Executor<S> {
+    let (home, back) = oneshot::channel();
+    pools.machines.run(move || {
+        let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
+        let worked = caught(|| works.into_iter().for_each(|work| worker.carry_out(work, &mut feedback)));
+        // A report wakes the node, which then looks for its worker: so it is back before that, and there is always one.
+        feedback.push(worked.map_or_else(panicked, |()| worker.progress()));
+        drop(home.send(worker));
+        feedback.into_iter().for_each(|it| drop(reports.unbounded_send(it)));
+    });
+    Executor::Pool { back, waiting: Vec::new() }
 }
 
 /// Does the work that comes, on this thread, until the worker belongs on the node's task or the node has ended.
@@ -170,7 +248,7 @@ fn run<S: StateMachine>(
     let (reports, runtime, mut feedback) = (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
     let _within = runtime.enter();
     // The node may have stopped meanwhile.
-    let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.send(it)));
+    let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.unbounded_send(it)));
     let worked = caught(|| {
         for work in &works {
             worker.carry_out(work, &mut feedback);

@@ -6,21 +6,37 @@ use std::panic::AssertUnwindSafe;
 
 use consensus_api::{Engine, Error, LogStorage, StateMachine, Time, Transport};
 use futures::FutureExt;
+use tokio::sync::oneshot;
 
-use crate::driver::Driver;
+use crate::driver::{Driver, Exit};
+use crate::groups::tenancy::Tenancy;
 use crate::handle::request::Request;
 use crate::panics::{caught, message};
 use crate::status::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// Runs the node until it stops.
-    pub(crate) async fn run(mut self) {
-        // Panics are caught around a whole poll: around each message that would cost too much.
-        let worked = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await;
-        let cause = match worked {
-            Ok(()) => self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
-            Err(panic) => self.fail(&*panic),
+    /// Runs the node until it stops. The driver is boxed, so that the task is small while the replica rests.
+    pub(crate) async fn run(mut self: Box<Self>) {
+        let cause = loop {
+            // Panics are caught around a whole poll: around each message that would cost too much.
+            match AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
+                Ok(Exit::Rests) => {}
+                Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
+                Err(panic) => break self.fail(&*panic),
+            }
+            if let Some(orders) = self.chunk_orders.take() {
+                Box::pin(orders.end()).await;
+                continue;
+            }
+            let mut packed = self.pack();
+            poll_fn(|cx| packed.poll_needed(cx)).await;
+            self = packed.unpack();
         };
+        Box::pin(self.end(cause)).await;
+    }
+
+    async fn end(mut self: Box<Self>, cause: String) {
+        self.tenancy.iter_mut().for_each(Tenancy::end);
         let mut waiting = self.stopping.take().unwrap_or_default().waiting;
         for request in self.inputs.close() {
             match request {
@@ -28,14 +44,22 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 request => request.refuse(Error::Stopped { cause: cause.as_str().into() }),
             }
         }
-        let Self { worker, chunk_orders, chunks, log, reader, transport, inputs, publisher, .. } = self;
-        drop(chunk_orders);
+        let Self { replica, worker, chunk_orders, log, transport, inputs, publisher, tenancy, .. } = *self;
         // A part that has panicked may do so again.
-        let _ = caught(|| drop((transport, inputs)));
-        let _ = chunks.await;
+        let _ = caught(|| drop((transport, inputs, replica)));
+        if let Some(orders) = chunk_orders {
+            orders.end().await;
+        }
         let worker = worker.end().await;
         // Closing a log, or dropping a large state, may take long. Only then may the caller of `shutdown` open the folder again.
-        let _ = tokio::task::spawn_blocking(move || drop((worker, reader, log))).await;
+        let (closed, closing) = oneshot::channel::<()>();
+        let close = move || drop((worker, log, closed));
+        match &tenancy {
+            Some(tenancy) => tenancy.pools().machines.run(close),
+            None => drop(tokio::task::spawn_blocking(close)),
+        }
+        let _ = closing.await;
+        drop(tenancy);
         for done in waiting {
             let _ = done.send(());
         }

@@ -3,7 +3,8 @@
 use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
 
 use crate::driver::Driver;
-use crate::driver::snapshot_io::ChunkOrder;
+use crate::driver::snapshot_io::{ChunkOrder, Chunks};
+use crate::options::FRAME_OVERHEAD_BYTES;
 use crate::replica::Action;
 
 /// When the log gets its next batch.
@@ -65,7 +66,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Whether the next batch waits for the next turn.
     fn postpones(&mut self) -> bool {
-        if self.submission == Submission::BehindFrames && !self.replica.outputs().frames.is_empty() {
+        // The task of a host sends the frames before it starts the log.
+        if self.submission == Submission::BehindFrames
+            && self.tenancy.is_none()
+            && !self.replica.outputs().frames.is_empty()
+        {
             self.submission = Submission::Postponed;
         }
         self.submission == Submission::Postponed && self.replica.stopped().is_none()
@@ -103,7 +108,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Does the rare things: answers operators, tells the transport about the members, and starts to read from the log or to read and write
     /// pieces of snapshots.
     pub(crate) fn act(&mut self, now: Time) {
-        for action in self.replica.outputs().actions.drain(..) {
+        for action in std::mem::take(&mut self.replica.outputs().actions) {
             match action {
                 // The caller may be gone: the outcome is the same.
                 Action::AnswerAdmin(ticket, result) => {
@@ -116,16 +121,27 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 Action::SetAddress(node, None) => self.transport.forget(node),
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
                 Action::Load(load) => {
-                    let reader = self.reader.clone();
+                    let reader = self.log.reader();
                     self.inputs.load(Box::pin(async move {
                         let entries = reader.read(load.range.clone(), load.bytes_max).await;
                         (load, entries)
                     }));
                 }
-                Action::ReadChunk(read) => self.chunk_orders.send(now, ChunkOrder::Read(read)),
-                Action::WriteChunk(write) => self.chunk_orders.send(now, ChunkOrder::Write(write)),
+                Action::ReadChunk(read) => self.order(now, ChunkOrder::Read(read)),
+                Action::WriteChunk(write) => self.order(now, ChunkOrder::Write(write)),
             }
         }
+    }
+
+    /// Gives an order to the task that reads and writes snapshots, which begins with the first.
+    fn order(&mut self, now: Time, order: ChunkOrder) {
+        let orders = self.chunk_orders.get_or_insert_with(|| {
+            let bytes_max = self.transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
+            let (orders, reports) = Chunks::spawn(self.worker.snapshots.clone(), bytes_max);
+            self.inputs.hear_chunks(reports);
+            Box::new(orders)
+        });
+        orders.send(now, order);
     }
 
     /// Sends frames. Returns whether the transport refused any, from which the replica may have drawn conclusions.

@@ -2,18 +2,19 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Arrival, Entry, Error, LogStorage, StateMachine, StorageError, Transport, WriteSeq};
-use futures::StreamExt;
+use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use tokio::sync::mpsc::UnboundedReceiver;
+use futures::{Stream, StreamExt};
 
 use crate::applier::worker::Feedback;
 use crate::driver::readiness::Readiness;
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
+use crate::handle::channel::Receiver;
 use crate::handle::request::Request;
 use crate::handle::share::Issuer;
 use crate::replica::Load;
@@ -24,12 +25,12 @@ pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageEr
 
 /// The sources of events, and the events that have come.
 pub(crate) struct Inputs<S: StateMachine> {
-    from_handles: UnboundedReceiver<Request<S>>,
-    budget: Arc<Budget<Request<S>>>,
+    intake: Intake<S>,
     pub(crate) issuer: Issuer,
     from_worker: UnboundedReceiver<Feedback>,
-    from_chunks: UnboundedReceiver<ChunkReport>,
-    loading: FuturesUnordered<Loading>,
+    /// Both are made when they are first needed.
+    from_chunks: Option<UnboundedReceiver<ChunkReport>>,
+    loading: Option<FuturesUnordered<Loading>>,
     readiness: Sources,
     pub(crate) requests: Vec<Request<S>>,
     /// Every handle is gone, so no more requests can come.
@@ -39,6 +40,34 @@ pub(crate) struct Inputs<S: StateMachine> {
     pub(crate) loaded: Vec<(Load, Result<Vec<Entry>, StorageError>)>,
     pub(crate) chunk_reports: Vec<ChunkReport>,
     pub(crate) durable: Option<Result<WriteSeq, StorageError>>,
+}
+
+/// The node's end of what its handles send. When it is dropped, the requests in it are refused.
+pub(crate) struct Intake<S: StateMachine> {
+    from_handles: Receiver<Request<S>>,
+    budget: Arc<Budget<Request<S>>>,
+}
+
+impl<S: StateMachine> Intake<S> {
+    pub(crate) const fn new(from_handles: Receiver<Request<S>>, budget: Arc<Budget<Request<S>>>) -> Self {
+        Self { from_handles, budget }
+    }
+
+    /// Ready if there may be a request, or all handles are gone.
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.from_handles.poll_ready(cx)
+    }
+
+    /// Takes no more requests. Returns those that have come.
+    fn close(&mut self) -> Vec<Request<S>> {
+        let mut late: Vec<_> = self.budget.close().collect();
+        self.from_handles.close();
+        while let Some(request) = self.from_handles.try_recv() {
+            self.budget.release(request.bytes());
+            late.push(request);
+        }
+        late
+    }
 }
 
 /// One for each source.
@@ -56,19 +85,14 @@ struct Sources {
 const INPUTS_MAX: usize = 1024;
 
 impl<S: StateMachine> Inputs<S> {
-    pub(crate) fn new(
-        from_handles: UnboundedReceiver<Request<S>>,
-        budget: Arc<Budget<Request<S>>>,
-        from_worker: UnboundedReceiver<Feedback>,
-        from_chunks: UnboundedReceiver<ChunkReport>,
-    ) -> Self {
+    pub(crate) fn new(intake: Intake<S>, from_worker: UnboundedReceiver<Feedback>) -> Self {
+        let budget = intake.budget.clone();
         Self {
-            from_handles,
-            budget: budget.clone(),
+            intake,
             issuer: Issuer::new(move |bytes| budget.release(bytes)),
             from_worker,
-            from_chunks,
-            loading: FuturesUnordered::new(),
+            from_chunks: None,
+            loading: None,
             readiness: Sources::default(),
             requests: Vec::new(),
             abandoned: false,
@@ -92,8 +116,23 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     pub(crate) fn load(&mut self, loading: Loading) {
-        self.loading.push(loading);
+        self.loading.get_or_insert_default().push(loading);
         self.readiness.loading.expect();
+    }
+
+    /// The task that reads and writes snapshots has begun.
+    pub(crate) fn hear_chunks(&mut self, reports: UnboundedReceiver<ChunkReport>) {
+        self.from_chunks = Some(reports);
+        self.readiness.chunks.expect();
+    }
+
+    /// Whether nothing is being read from the log, and there are handles.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.loading.as_ref().is_none_or(FuturesUnordered::is_empty) && !self.abandoned
+    }
+
+    pub(crate) fn into_intake(self) -> Intake<S> {
+        self.intake
     }
 
     /// The log was just given something, or waits for room: it is polled even if it has not woken the task.
@@ -127,15 +166,11 @@ impl<S: StateMachine> Inputs<S> {
             self.arrivals.push(arrival);
         }
         poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
-        poll_many(&mut self.from_chunks, &mut self.readiness.chunks, &mut self.chunk_reports);
-        while let Poll::Ready(loaded) =
-            self.readiness.loading.ask(|cx| match self.loading.poll_next_unpin(cx) {
-                Poll::Ready(Some(loaded)) => Poll::Ready(loaded),
-                // `load` makes sure that the next one is polled.
-                Poll::Ready(None) | Poll::Pending => Poll::Pending,
-            })
-        {
-            self.loaded.push(loaded);
+        if let Some(from_chunks) = &mut self.from_chunks {
+            poll_many(from_chunks, &mut self.readiness.chunks, &mut self.chunk_reports);
+        }
+        if let Some(loading) = &mut self.loading {
+            poll_many(loading, &mut self.readiness.loading, &mut self.loaded);
         }
         if let Some(log) = log {
             self.poll_log(log);
@@ -159,29 +194,28 @@ impl<S: StateMachine> Inputs<S> {
             return;
         }
         let requests = &mut self.requests;
-        let came =
-            self.readiness.handles.ask(|cx| self.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
+        let came = self
+            .readiness
+            .handles
+            .ask(|cx| self.intake.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
         self.abandoned = came == Poll::Ready(0);
     }
 
     /// How many requests are still in the channel.
     pub(crate) fn requests_queued(&self) -> usize {
-        self.from_handles.len()
+        self.intake.from_handles.len()
     }
 
     /// Takes no more requests. Returns those that have come.
     pub(crate) fn close(&mut self) -> Vec<Request<S>> {
         let mut late = mem::take(&mut self.requests);
-        late.extend(self.budget.close());
-        self.from_handles.close();
-        while let Ok(request) = self.from_handles.try_recv() {
-            late.push(request);
-        }
+        late.iter().for_each(|request| self.intake.budget.release(request.bytes()));
+        late.extend(self.intake.close());
         late
     }
 }
 
-impl<S: StateMachine> Drop for Inputs<S> {
+impl<S: StateMachine> Drop for Intake<S> {
     /// A node whose runtime is gone ends before it could answer its requests.
     fn drop(&mut self) {
         for request in self.close() {
@@ -190,12 +224,17 @@ impl<S: StateMachine> Drop for Inputs<S> {
     }
 }
 
-fn poll_many<M>(from: &mut UnboundedReceiver<M>, source: &mut Readiness, came: &mut Vec<M>) {
-    // A sender that is gone is noticed by other means, sooner or later.
-    let _ = source.ask(|cx| match from.poll_recv_many(cx, came, INPUTS_MAX) {
-        Poll::Ready(1..) => Poll::Ready(()),
-        _ => Poll::Pending,
-    });
+fn poll_many<M>(from: &mut (impl Stream<Item = M> + Unpin), source: &mut Readiness, came: &mut Vec<M>) {
+    // A sender that is gone is noticed by other means, sooner or later; and `load` makes sure that the next one is polled.
+    let mut next = |cx: &mut Context<'_>| match from.poll_next_unpin(cx) {
+        Poll::Ready(Some(item)) => Poll::Ready(item),
+        Poll::Ready(None) | Poll::Pending => Poll::Pending,
+    };
+    while came.len() < INPUTS_MAX
+        && let Poll::Ready(item) = source.ask(&mut next)
+    {
+        came.push(item);
+    }
 }
 
 #[cfg(test)]
@@ -203,7 +242,6 @@ mod tests {
     use consensus_api::Index;
     use futures::FutureExt;
     use futures::future::ready;
-    use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
     use crate::fixtures::Idle;
@@ -212,8 +250,8 @@ mod tests {
 
     #[test]
     fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {
-        let (handles, worker, chunks) = (Budget::channel(0), unbounded_channel(), unbounded_channel());
-        let mut inputs = Inputs::<Idle>::new(handles.2, handles.0, worker.1, chunks.1);
+        let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
+        let mut inputs = Inputs::<Idle>::new(Intake::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
         let mut comes =
             |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);

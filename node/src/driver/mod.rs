@@ -9,7 +9,9 @@ mod ending;
 pub(crate) mod execute;
 pub(crate) mod gathering;
 pub(crate) mod inputs;
+mod packed;
 pub(crate) mod readiness;
+mod requests;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
 pub(crate) mod timer;
@@ -18,40 +20,37 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use consensus_api::{
     Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
 };
+use futures::channel::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, yield_now};
+use tokio::task::yield_now;
 
 use crate::applier::worker::Feedback;
 use crate::applier::worker_port::WorkerPort;
 use crate::driver::execute::Submission;
 use crate::driver::gathering::Gathering;
-use crate::driver::inputs::Inputs;
+use crate::driver::inputs::{Inputs, Intake};
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
 use crate::driver::timer::DriverTimer;
-use crate::handle::request::Request;
+use crate::groups::tenancy::Tenancy;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::{Meter, Reading};
 use crate::replica::{OutgoingFrame, Replica};
-use crate::status::SHUT_DOWN;
 
 /// A running node.
 pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
     pub(crate) log: L,
-    pub(crate) reader: L::Reader,
     pub(crate) transport: T,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) timer: DriverTimer,
     pub(crate) inputs: Inputs<S>,
     pub(crate) worker: WorkerPort<S>,
-    pub(crate) chunk_orders: ChunkOrders,
-    pub(crate) chunks: JoinHandle<()>,
+    pub(crate) chunk_orders: Option<Box<ChunkOrders>>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) meter: Meter,
     /// Where the outcomes of admin requests go, by ticket.
@@ -61,11 +60,32 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     /// The last ticket given out.
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
-    pub(crate) grace: Duration,
     pub(crate) submission: Submission,
     pub(crate) gathering: Gathering,
     /// Frames on their way out.
     pub(crate) frames: Vec<OutgoingFrame>,
+    /// Set for a group of a host.
+    pub(crate) tenancy: Option<Tenancy>,
+}
+
+/// What a driver is made of, besides its worker.
+pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
+    pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
+    pub(crate) log: L,
+    pub(crate) transport: T,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) intake: Intake<S>,
+    pub(crate) publisher: StatusPublisher,
+    pub(crate) meter: Meter,
+    pub(crate) tenancy: Option<Tenancy>,
+}
+
+/// Why a driver is not polled any further.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Exit {
+    Stopped,
+    /// It is to be packed.
+    Rests,
 }
 
 /// An orderly stop under way.
@@ -81,7 +101,34 @@ const ROUNDS_MAX: usize = 16;
 const ADVANCES_MAX: usize = 4;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn new(
+        parts: DriverParts<S, E, L, T>,
+        (worker, feedback): (WorkerPort<S>, UnboundedReceiver<Feedback>),
+    ) -> Self {
+        let DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy } = parts;
+        Self {
+            replica,
+            log,
+            transport,
+            timer: DriverTimer::new(clock.timer()),
+            clock,
+            inputs: Inputs::new(intake, feedback),
+            worker,
+            chunk_orders: None,
+            publisher,
+            meter,
+            admin_requests: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            ticket: 0,
+            stopping: None,
+            submission: Submission::default(),
+            gathering: Gathering::default(),
+            frames: Vec::new(),
+            tenancy,
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
         self.inputs.wakes(cx.waker());
         self.timer.wakes(cx.waker());
         if self.log.room() != Room::Ample {
@@ -102,27 +149,35 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             if !came && !again {
                 if self.replica.has_news() {
                     self.yield_once(cx);
+                } else if self.may_pack() {
+                    return Poll::Ready(Exit::Rests);
                 }
                 return Poll::Pending;
             }
             // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
             let (mut now, wall) = (self.clock.now(), self.clock.wall());
+            self.take_notices(now);
             self.take_in(now, wall);
+            self.review_rest(now);
             again = self.advance(&mut now, wall);
+            again |= self.review_rest(now);
             self.replica.defer_commit_notice(self.stopping.is_none());
             self.stop_if_quiet(now);
             if let Some(cause) = self.replica.stopped().map(str::to_owned) {
                 self.carry_out(&mut now);
                 self.publisher.publish_end(&self.replica, &cause);
-                return Poll::Ready(());
+                return Poll::Ready(Exit::Stopped);
             }
             // Before the timer is set: an unpublished status is due soon, and there may be no other event before.
             if self.publisher.publish_if_due(&self.replica, &self.transport, now) {
                 self.meter.show(&self.reading());
             }
             self.meter.touch(now);
-            self.chunk_orders.close(now, |to| self.replica.is_sending_snapshot(to));
-            again |= self.timer.poll(self.replica.deadline().min(self.publisher.due()));
+            if let Some(orders) = &mut self.chunk_orders {
+                orders.close(now, |to| self.replica.is_sending_snapshot(to));
+            }
+            let due = self.publisher.due().min(self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline));
+            again |= self.timer.poll(self.replica.deadline().min(due));
             if self.submission == Submission::Postponed {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -262,86 +317,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                         .note(format!("a snapshot could not be received, and is asked for again: {cause}"));
                 }
             }
-        }
-    }
-
-    fn take_requests(&mut self, now: Time) {
-        if self.inputs.abandoned && self.stopping.is_none() {
-            self.begin_to_stop(now);
-        }
-        let mut requests = std::mem::take(&mut self.inputs.requests);
-        if let Some(last) = requests.last() {
-            self.gathering.follows_write = !matches!(last, Request::Read { .. });
-        }
-        for request in requests.drain(..) {
-            let issuer = &self.inputs.issuer;
-            let ticket = |waiter, bytes| ProposalTicket { waiter, share: issuer.share(bytes) };
-            match request {
-                Request::Propose { command, waiter, bytes } => {
-                    self.meter.proposed(1, command.len());
-                    self.replica.propose(now, command, ticket(waiter, bytes));
-                }
-                Request::ProposeBatch { count, commands, waiter, bytes } => {
-                    self.meter.proposed(count, commands.len());
-                    self.replica.propose_batch(now, count, commands, ticket(waiter, bytes));
-                }
-                Request::ProposeInSession { op, command, waiter, bytes } => {
-                    self.meter.proposed(1, command.len());
-                    self.replica.propose_in_session(now, *op, command, ticket(waiter, bytes));
-                }
-                Request::Read { level, read, bytes } => {
-                    self.meter.read();
-                    self.replica.read_at(now, level, ReadTicket { read, share: issuer.share(bytes) });
-                }
-                Request::Administer { admin_request, answer } => match self.checked(*admin_request) {
-                    Ok(admin_request) => {
-                        self.ticket += 1;
-                        self.admin_requests.insert(self.ticket, answer);
-                        self.replica.administer(now, admin_request, self.ticket);
-                    }
-                    // The caller may be gone.
-                    Err(error) => drop(answer.send(Err(error))),
-                },
-                Request::Note(note) => self.replica.note(note),
-                Request::Fail(cause) => self.replica.stop(cause),
-                Request::SuggestAddress(node, address) => {
-                    if self.replica.engine().membership().contains(node) {
-                        self.transport.suggest_address(node, &address);
-                    }
-                }
-                Request::Snapshot(answer) => {
-                    self.ticket += 1;
-                    self.snapshots.insert(self.ticket, answer);
-                    self.replica.take_snapshot(self.ticket);
-                }
-                Request::Members(answer) => {
-                    // The caller may be gone.
-                    let _ = answer.send(self.replica.engine().membership().clone());
-                }
-                Request::Stop(done) => {
-                    self.begin_to_stop(now).waiting.push(done);
-                }
-            }
-        }
-        self.inputs.requests = requests;
-    }
-
-    /// Begins an orderly stop, unless one is under way. A leader hands over leadership first.
-    fn begin_to_stop(&mut self, now: Time) -> &mut Stopping {
-        if self.stopping.is_none() {
-            self.replica.hand_over(now);
-        }
-        let deadline = now + self.grace;
-        self.stopping.get_or_insert(Stopping { deadline, waiting: Vec::new() })
-    }
-
-    fn stop_if_quiet(&mut self, now: Time) {
-        if let Some(stopping) = &self.stopping {
-            self.replica.refuse_queued(SHUT_DOWN);
-            if self.replica.is_quiet() || now >= stopping.deadline {
-                self.replica.stop(SHUT_DOWN.to_owned());
-            }
-            self.timer.set_no_later_than(stopping.deadline);
         }
     }
 }

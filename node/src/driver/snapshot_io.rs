@@ -10,10 +10,8 @@ use consensus_api::{
     Delivery, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
 };
-use futures::FutureExt;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc::{self, UnboundedReceiver};
-use tokio::task::JoinHandle;
+use futures::channel::mpsc::{self, UnboundedReceiver};
+use futures::{FutureExt, StreamExt};
 use tracing::Instrument;
 
 pub(crate) use crate::driver::snapshot_io::orders::ChunkOrders;
@@ -77,27 +75,26 @@ impl Chunks {
     pub(crate) fn spawn(
         snapshots: Arc<dyn SnapshotStorage>,
         frame_bytes_max: usize,
-        runtime: &Handle,
-    ) -> (ChunkOrders, UnboundedReceiver<ChunkReport>, JoinHandle<()>) {
-        let (order, mut orders) = mpsc::unbounded_channel();
-        let (report, reports) = mpsc::unbounded_channel();
+    ) -> (ChunkOrders, UnboundedReceiver<ChunkReport>) {
+        let (order, mut orders) = mpsc::unbounded();
+        let (report, reports) = mpsc::unbounded();
         let reporter = report.clone();
         let mut chunks =
             Self { snapshots, frame_bytes_max, sending: BTreeMap::new(), receiving: BTreeMap::new() };
         let work = async move {
-            while let Some(order) = orders.recv().await {
+            while let Some(order) = orders.next().await {
                 let told = chunks.carry_out(order).await;
                 // A node that is gone needs no reports.
-                told.into_iter().for_each(|told| drop(reporter.send(told)));
+                told.into_iter().for_each(|told| drop(reporter.unbounded_send(told)));
             }
         };
         let catch_panic = async move {
             if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
-                let _ = report.send(ChunkReport::Panicked { message: message(&*panic).to_owned() });
+                let _ = report.unbounded_send(ChunkReport::Panicked { message: message(&*panic).to_owned() });
             }
         };
-        let task = runtime.spawn(catch_panic.in_current_span());
-        (ChunkOrders::new(order), reports, task)
+        let task = tokio::spawn(catch_panic.in_current_span());
+        (ChunkOrders::new(order, task), reports)
     }
 
     async fn carry_out(&mut self, order: ChunkOrder) -> Option<ChunkReport> {

@@ -61,6 +61,10 @@ impl StatusPublisher {
         if self.stale { self.next } else { Time::MAX }
     }
 
+    pub(crate) const fn is_up_to_date(&self) -> bool {
+        !self.stale
+    }
+
     /// The transport has reported something about a connection.
     pub(crate) const fn connection_changed(&mut self) {
         self.connections += 1;
@@ -196,13 +200,19 @@ pub(crate) fn status_of<E: Engine, P, R>(
 
 /// Logs the node's role and leader. The fields are what a recording of the cluster is made of: `starts` is in the first line of a process.
 fn log_standing<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, shown: Option<Published>) {
+    // When a host dies, thousands of groups change their leader. The others log that once.
+    macro_rules! log {
+        ($($line:tt)*) => {
+            if replica.is_hosted() { tracing::debug!($($line)*) } else { tracing::info!($($line)*) }
+        };
+    }
     let standing = replica.standing();
     let (node, generation, commit) = (replica.identity().node.0, standing.generation, standing.commit.0);
     let (role, starts) = (standing.role.as_str(), shown.is_none().then_some(true));
     let led = shown.filter(|shown| shown.standing.role == Role::Leader && standing.role != Role::Leader);
     if let Some(led) = led.map(|shown| shown.generation()) {
         let cause = replica.why_leadership_ended(now, led);
-        tracing::info!(node, generation = %led, role, commit, "lost leadership: {cause}");
+        log!(node, generation = %led, role, commit, "lost leadership: {cause}");
     }
     let what = match (standing.role, standing.leader) {
         (Role::Leader, _) => "became leader".to_owned(),
@@ -212,5 +222,5 @@ fn log_standing<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, shown: O
         (_, None) if led.is_some() => return,
         (_, None) => "no leader".to_owned(),
     };
-    tracing::info!(node, %generation, role, commit, starts, "{what}");
+    log!(node, %generation, role, commit, starts, "{what}");
 }

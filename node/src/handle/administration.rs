@@ -3,7 +3,7 @@
 //! Each call waits until the change is done, or returns why it is not. A node that does not lead asks the leader. A request that certainly
 //! had no effect (there was no leader, or not for long enough) is retried until its deadline; any other never is.
 
-use consensus_api::{Error, Index, Membership, MembershipError, NodeId, StateMachine};
+use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -12,6 +12,11 @@ use crate::message::admin_request::AdminRequest;
 use crate::replica::NODE_STOPPED;
 
 impl<S: StateMachine, D> Node<S, D> {
+    /// The group whose member this node is: [`GroupId::ZERO`] unless a [`Host`](crate::Host) has started it as another.
+    pub fn group(&self) -> GroupId {
+        self.shared().group
+    }
+
     /// The members, as the leader knew them after this call began. Every change that was answered before is included.
     ///
     /// # Errors
@@ -169,18 +174,19 @@ mod tests {
     /// A part of a node panics, and the node drops its requests before it could answer why.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
         let options = Options::default();
-        let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max);
+        let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
         let (status, statuses) = watch::channel(follower());
         let (upgrade, upgrades) = watch::channel(Upgrade::default());
         let (watched, snapshots) = ((statuses, upgrades), Weak::<NoSnapshots>::new());
-        let shared = Shared::new(&identity(), requests, budget, watched, &options, snapshots);
+        let shared =
+            Shared::new((&identity(), GroupId::ZERO), requests, budget, watched, &options, snapshots);
         let mut answer = pin!(ask(Node::new(shared)));
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");
             match asked.try_recv() {
-                Ok(Request::Read { read, .. }) => read(Ok(&Idle)),
-                Ok(request) => drop(request),
-                Err(_) => break,
+                Some(Request::Read { read, .. }) => read(Ok(&Idle)),
+                Some(request) => drop(request),
+                None => break,
             }
         }
         StatusPublisher::new(status, upgrade).end("the disk panicked");

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
-
+use crate::handle::channel::{self, Receiver, Sender, WeakSender};
+use crate::handle::host_budget::{HostBudget, Waiting};
 use crate::panics::lock;
 
 pub(crate) struct Budget<T> {
@@ -21,7 +21,12 @@ pub(crate) struct Budget<T> {
     /// `SeqCst` at least one sees the other, so no wake-up is lost.
     queued: AtomicUsize,
     /// The channel to the node. A waiting client has a handle, which keeps it open.
-    requests: WeakUnboundedSender<T>,
+    requests: WeakSender<T>,
+    /// The budget of the node's host, which every request takes from, too.
+    of_host: Option<Arc<HostBudget>>,
+    /// This budget, as it queues there, and whether it does.
+    me: Weak<Self>,
+    waits_for_host: AtomicBool,
 }
 
 /// First come, first served.
@@ -32,18 +37,25 @@ struct WaitQueue<T> {
     is_closed: bool,
 }
 
-impl<T> Budget<T> {
+impl<T: Send + 'static> Budget<T> {
     /// A budget of so many bytes, and both ends of the channel to the node.
-    pub(crate) fn channel(bytes_max: usize) -> (Arc<Self>, UnboundedSender<T>, UnboundedReceiver<T>) {
-        let (requests, receiver) = unbounded_channel();
-        let budget = Self {
+    pub(crate) fn channel(
+        bytes_max: usize,
+        of_host: Option<Arc<HostBudget>>,
+    ) -> (Arc<Self>, Sender<T>, Receiver<T>) {
+        let (requests, receiver) =
+            if of_host.is_some() { channel::of_a_queue() } else { channel::of_blocks() };
+        let budget = Arc::new_cyclic(|me| Self {
             bytes_max,
             taken: AtomicUsize::new(0),
             queue: Mutex::new(WaitQueue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
             queued: AtomicUsize::new(0),
             requests: requests.downgrade(),
-        };
-        (Arc::new(budget), requests, receiver)
+            of_host,
+            me: me.clone(),
+            waits_for_host: AtomicBool::new(false),
+        });
+        (budget, requests, receiver)
     }
 
     /// No request is dropped while this is held: that runs code of its author, which may come here itself.
@@ -53,7 +65,26 @@ impl<T> Budget<T> {
 
     /// Takes so many bytes until they are [released](Self::release), if there is room and no request waits for it.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
-        self.queued.load(SeqCst) == 0 && self.take(bytes)
+        let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
+        let Some(of_host) = self.of_host.as_ref().filter(|_| is_taken) else { return is_taken };
+        let is_taken = !of_host.is_contended() && of_host.take(bytes);
+        if !is_taken {
+            self.release_own(bytes);
+        }
+        is_taken
+    }
+
+    /// Takes so many bytes for the first request that waits. If only the host lacks them, this budget queues there.
+    fn take_for_first(&self, bytes: usize) -> bool {
+        let Some(of_host) = &self.of_host else { return self.take(bytes) };
+        if self.waits_for_host.load(SeqCst) || !self.take(bytes) {
+            return false;
+        }
+        if of_host.take_or_queue(bytes, self.me.clone(), &self.waits_for_host) {
+            return true;
+        }
+        self.taken.fetch_sub(bytes, SeqCst);
+        false
     }
 
     fn take(&self, more: usize) -> bool {
@@ -77,6 +108,13 @@ impl<T> Budget<T> {
 
     /// Requests that took so many bytes are no longer under way.
     pub(crate) fn release(&self, bytes: usize) {
+        if let Some(of_host) = &self.of_host {
+            of_host.release(bytes);
+        }
+        self.release_own(bytes);
+    }
+
+    fn release_own(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
         if self.queued.load(SeqCst) > 0 {
             self.serve(self.lock());
@@ -85,15 +123,12 @@ impl<T> Budget<T> {
 
     /// Hands waiting requests to the node, as far as there is room.
     fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>) {
-        let (requests, mut unsent) = (self.requests.upgrade(), Vec::new());
+        let mut unsent = Vec::new();
         while let Some(next) = queue.waiting.first_entry()
-            && self.take(next.get().0)
+            && self.take_for_first(next.get().0)
         {
-            let (_, request) = next.remove();
-            unsent.extend(match &requests {
-                Some(requests) => requests.send(request).err().map(|refused| refused.0),
-                None => Some(request),
-            });
+            // The node closes this budget before its channel.
+            unsent.extend(self.requests.send(next.remove().1).err());
         }
         // Only after they are sent, so that no new request overtakes them.
         self.queued.store(queue.waiting.len(), SeqCst);
@@ -109,13 +144,20 @@ impl<T> Budget<T> {
     }
 }
 
+impl<T: Send + 'static> Waiting for Budget<T> {
+    fn retry(&self) {
+        self.waits_for_host.store(false, SeqCst);
+        self.serve(self.lock());
+    }
+}
+
 /// Represents a request that waits for room. Dropping it before there is any takes the request back.
-pub(crate) struct WaitToken<T> {
+pub(crate) struct WaitToken<T: Send + 'static> {
     budget: Arc<Budget<T>>,
     number: u64,
 }
 
-impl<T> Drop for WaitToken<T> {
+impl<T: Send + 'static> Drop for WaitToken<T> {
     fn drop(&mut self) {
         let mut queue = self.budget.lock();
         if let Some(taken_back) = queue.waiting.remove(&self.number) {
@@ -134,13 +176,13 @@ mod tests {
 
     use super::*;
 
-    fn handed_in<T>(node: &mut UnboundedReceiver<T>) -> Vec<T> {
-        std::iter::from_fn(|| node.try_recv().ok()).collect()
+    fn handed_in<T>(node: &mut Receiver<T>) -> Vec<T> {
+        std::iter::from_fn(|| node.try_recv()).collect()
     }
 
     #[test]
     fn requests_take_no_more_than_there_is() {
-        let (budget, ..) = Budget::<()>::channel(10);
+        let (budget, ..) = Budget::<()>::channel(10, None);
         assert!(!budget.try_take(11));
         assert!(budget.try_take(4) && budget.try_take(6));
         assert!(!budget.try_take(1) && budget.try_take(0));
@@ -150,7 +192,7 @@ mod tests {
 
     #[test]
     fn no_request_overtakes_one_that_waits() {
-        let (budget, _handle, mut node) = Budget::channel(10);
+        let (budget, _handle, mut node) = Budget::channel(10, None);
         assert!(budget.try_take(10));
         let tokens =
             [(6, "large"), (4, "small")].map(|(bytes, request)| budget.wait(bytes, request).unwrap());
@@ -169,7 +211,7 @@ mod tests {
 
     #[test]
     fn who_gives_up_leaves_the_room_to_others() {
-        let (budget, _handle, mut node) = Budget::channel(10);
+        let (budget, _handle, mut node) = Budget::channel(10, None);
         assert!(budget.try_take(8));
         let gone = budget.wait(7, "gone").unwrap();
         let _next = budget.wait(2, "next").unwrap();
@@ -182,14 +224,14 @@ mod tests {
 
     #[test]
     fn who_finds_room_after_all_does_not_wait() {
-        let (budget, _handle, mut node) = Budget::channel(10);
+        let (budget, _handle, mut node) = Budget::channel(10, None);
         let _token = budget.wait(10, "lucky").unwrap();
         assert_eq!(handed_in(&mut node), ["lucky"]);
     }
 
     #[test]
     fn who_queues_while_room_is_made_is_seen() {
-        let (budget, handle, mut node) = Budget::channel(10);
+        let (budget, handle, mut node) = Budget::channel(10, None);
         let client = || {
             for _ in 0..20_000 {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
@@ -201,7 +243,7 @@ mod tests {
         thread::scope(|scope| {
             let client = scope.spawn(client);
             while !client.is_finished() {
-                if let Ok(request) = node.try_recv() {
+                if let Some(request) = node.try_recv() {
                     budget.release(10);
                     request.into_iter().for_each(|answer| answer.send(()).unwrap());
                 }
@@ -211,7 +253,7 @@ mod tests {
 
     #[test]
     fn no_request_waits_for_a_node_that_has_ended() {
-        let (budget, _handle, _node) = Budget::channel(10);
+        let (budget, _handle, _node) = Budget::channel(10, None);
         assert!(budget.try_take(10));
         let token = budget.wait(1, "waiting").unwrap();
         assert!(budget.close().eq(["waiting"]));
@@ -231,7 +273,7 @@ mod tests {
 
     #[test]
     fn what_goes_with_a_request_may_come_again() {
-        let (budget, handle, node) = Budget::channel(10);
+        let (budget, handle, node) = Budget::channel(10, None);
         let wait = |bytes| budget.wait(bytes, Meddler(budget.clone()));
         let [_first, given_up, _second, _third] = [8; 4].map(wait);
         drop(given_up);

@@ -4,6 +4,8 @@ mod administration;
 mod backup;
 mod batch;
 pub(crate) mod budget;
+pub(crate) mod channel;
+pub(crate) mod host_budget;
 pub(crate) mod request;
 pub(crate) mod share;
 pub(crate) mod shared;

@@ -61,6 +61,17 @@ impl<S: StateMachine> Request<S> {
         )
     }
 
+    /// What it has taken of the budget.
+    pub(crate) const fn bytes(&self) -> usize {
+        match self {
+            Self::Propose { bytes, .. }
+            | Self::ProposeBatch { bytes, .. }
+            | Self::ProposeInSession { bytes, .. }
+            | Self::Read { bytes, .. } => *bytes,
+            _ => 0,
+        }
+    }
+
     /// Ends a request that the node has not begun with.
     pub(crate) fn refuse(self, error: Error) {
         match self {

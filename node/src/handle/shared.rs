@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, Weak};
 
-use consensus_api::{ClusterName, EngineName, Error, Identity, NodeId, SnapshotStorage, StateMachine};
-use tokio::sync::mpsc::UnboundedSender;
+use consensus_api::{
+    ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine,
+};
 use tokio::sync::{oneshot, watch};
 
 use crate::cluster_version::Upgrade;
 use crate::handle::budget::{Budget, WaitToken};
+use crate::handle::channel::Sender;
 use crate::handle::request::Request;
 use crate::options::Options;
 use crate::status::{RUNTIME_GONE, Status};
@@ -15,10 +17,11 @@ use crate::status::{RUNTIME_GONE, Status};
 pub(crate) struct Shared<S: StateMachine> {
     pub(crate) cluster: ClusterName,
     pub(crate) node: NodeId,
+    pub(crate) group: GroupId,
     pub(crate) engine: EngineName,
     /// Gone once the node has stopped: a handle that is kept does not keep the storage.
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
-    requests: UnboundedSender<Request<S>>,
+    requests: Sender<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) command_bytes_max: usize,
@@ -32,8 +35,8 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 impl<S: StateMachine> Shared<S> {
     pub(crate) fn new(
-        identity: &Identity,
-        requests: UnboundedSender<Request<S>>,
+        (identity, group): (&Identity, GroupId),
+        requests: Sender<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
         (status, upgrade): (watch::Receiver<Status>, watch::Receiver<Upgrade>),
         options: &Options,
@@ -42,6 +45,7 @@ impl<S: StateMachine> Shared<S> {
         Self {
             cluster: identity.cluster.clone(),
             node: identity.node,
+            group,
             engine: identity.engine,
             snapshots,
             requests,
@@ -76,7 +80,7 @@ impl<S: StateMachine> Shared<S> {
     /// Sends a request that takes so many bytes of the budget, if there is room and no other request waits for it.
     pub(crate) fn hand_in(&self, bytes: usize, request: Request<S>) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
-            self.send(request)
+            self.send(request).inspect_err(|_| self.budget.release(bytes))
         } else if self.requests.is_closed() {
             Err(self.stopped())
         } else {
@@ -91,7 +95,7 @@ impl<S: StateMachine> Shared<S> {
         request: Request<S>,
     ) -> Result<Option<WaitToken<Request<S>>>, Error> {
         if self.budget.try_take(bytes) {
-            self.send(request)?;
+            self.send(request).inspect_err(|_| self.budget.release(bytes))?;
             return Ok(None);
         }
         self.budget.wait(bytes, request).map(Some).map_err(|_| self.stopped())

@@ -6,7 +6,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use consensus_api::{Error, Identity, Lane, Role, Time, WriteSeq};
+use consensus_api::{Error, GroupId, Identity, Lane, Role, Time, WriteSeq};
 use metrics::{
     Counter, Gauge, Histogram, Label, Unit, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
@@ -94,13 +94,14 @@ fn describe() {
 }
 
 impl Meter {
-    /// Counts for this node, under its number and its cluster's name.
-    pub(crate) fn new(identity: &Identity) -> Self {
+    /// Counts for this node, under its number and its cluster's name; on a host also under its group.
+    pub(crate) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
         describe();
-        let whose = vec![
+        let mut whose = vec![
             Label::new("cluster", identity.cluster.to_string()),
             Label::new("node", identity.node.to_string()),
         ];
+        whose.extend(group.map(|group| Label::new("group", group.to_string())));
         let with = |name: &'static str, value: &'static str| {
             whose.iter().cloned().chain([Label::new(name, value)]).collect::<Vec<_>>()
         };

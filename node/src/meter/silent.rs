@@ -1,6 +1,6 @@
 //! [`Meter`] without the feature `metrics`.
 
-use consensus_api::{Error, Identity, Lane, Time, WriteSeq};
+use consensus_api::{Error, GroupId, Identity, Lane, Time, WriteSeq};
 
 use crate::meter::Reading;
 
@@ -9,7 +9,7 @@ pub(crate) struct Meter;
 
 #[allow(clippy::unused_self, reason = "the shape of the one that counts")]
 impl Meter {
-    pub(crate) const fn new(_: &Identity) -> Self {
+    pub(crate) const fn new(_: &Identity, _: Option<GroupId>) -> Self {
         Self
     }
 

@@ -28,7 +28,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.versions.meet(now);
                 self.members.send_given_state(peer, &mut self.cx);
                 self.transfers.sending.is_within_reach(now, peer, true);
-                self.step(Event::Connected(peer));
+                // A host says which of the voters asks for votes first.
+                if !self.cx.is_hosted || self.cx.standing.leader.is_some() {
+                    self.step(Event::Connected(peer));
+                }
             }
             Arrival::Unreachable(peer) => {
                 self.transfers.sending.is_within_reach(now, peer, false);
@@ -43,7 +46,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    fn frame(&mut self, from: NodeId, frame: Frame) {
+    pub(super) fn frame(&mut self, from: NodeId, frame: Frame) {
         let (store, message, attachment) = match PeerMessage::open(frame) {
             Ok(opened) => opened,
             Err(error) => return self.note(format!("node {from} sent an invalid frame: {error}")),

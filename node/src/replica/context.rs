@@ -2,6 +2,7 @@
 //! other nodes, the driver and the operator.
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
@@ -14,11 +15,15 @@ use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::options::Options;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
+use crate::replica::rest::Activity;
 
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
-    pub(crate) options: Options,
+    pub(crate) options: Arc<Options>,
+    pub(crate) activity: Activity,
+    /// It is one of many on its host, in a group other than 0.
+    pub(crate) is_hosted: bool,
     /// What the engine can do.
     pub(crate) can: Capabilities,
     /// This node's clocks when the call began that is being handled: the monotonic one, and the wall clock.
@@ -27,27 +32,44 @@ pub(crate) struct Context {
     /// The engine's standing after its last step, kept here because it is read more often than it changes.
     pub(crate) standing: Standing,
     /// The first generation (term or ballot) that this incarnation of the node led.
-    led: Option<Generation>,
+    pub(crate) led: Option<Generation>,
     pub(crate) notes: Notes,
     pub(crate) frames: Vec<OutgoingFrame>,
     pub(crate) actions: Vec<Action>,
     /// Headers of frames are cut from it, so that none needs an allocation of its own.
-    scratch: BytesMut,
+    pub(crate) scratch: BytesMut,
 }
 
 /// Size of the blocks of memory that headers of frames are cut from.
 const HEADS_BYTES: usize = 4 << 10;
+/// The same on a host, which copies each header at once: so a small block is used again and again.
+const HOSTED_HEADS_BYTES: usize = 512;
 
 impl Context {
     pub(crate) fn new(
         identity: Identity,
-        options: Options,
+        options: Arc<Options>,
         (can, standing): (Capabilities, Standing),
         now: Time,
     ) -> Self {
-        let (notes, scratch) = (Notes::default(), BytesMut::with_capacity(HEADS_BYTES));
+        let (notes, scratch) = (Notes::default(), BytesMut::new());
         let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
-        Self { identity, options, can, now, wall, standing, led, notes, frames, actions, scratch }
+        let (activity, is_hosted) = (Activity::Awake, false);
+        Self {
+            identity,
+            options,
+            activity,
+            is_hosted,
+            can,
+            now,
+            wall,
+            standing,
+            led,
+            notes,
+            frames,
+            actions,
+            scratch,
+        }
     }
 
     /// The engine has taken a step.
@@ -100,6 +122,9 @@ impl Context {
         attachment: Attachment,
         forwards: Option<u64>,
     ) {
+        if self.scratch.capacity() == 0 {
+            self.scratch.reserve(if self.is_hosted { HOSTED_HEADS_BYTES } else { HEADS_BYTES });
+        }
         let frame = message.seal(self.identity.store, attachment, &mut self.scratch);
         self.frames.push(OutgoingFrame { to, lane: message.lane(), frame, forwards });
     }
@@ -133,7 +158,7 @@ pub(crate) mod tests {
 
     /// The context of node 1 in a cluster that node 1 or node 2 leads.
     pub(crate) fn context(leader: u64) -> Context {
-        Context::new(identity(), Options::default(), (CAN, led_by(leader, 1)), Time::ZERO)
+        Context::new(identity(), Arc::default(), (CAN, led_by(leader, 1)), Time::ZERO)
     }
 
     fn led_by(leader: u64, term: u64) -> Standing {

@@ -1,5 +1,6 @@
 //! How this node becomes a member, and how the members change, agree and hand over leadership.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
@@ -10,6 +11,7 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
 use crate::message::peer_message::GivenState;
+use crate::options::Options;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
 use crate::replica::members::admin_requests::silence::too_few_answer;
@@ -24,6 +26,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// The form of this node's commands; unknown until it is set.
     pub fn set_command_form(&mut self, form: Form) {
+        self.members.versions.forms.set_own(Arc::new(form));
+    }
+
+    /// Uses the options and the form of commands that other groups of its host have, too.
+    pub(crate) fn share(&mut self, options: Arc<Options>, form: Arc<Form>) {
+        self.cx.options = options;
         self.members.versions.forms.set_own(form);
     }
 

@@ -13,11 +13,13 @@ pub(crate) mod members;
 mod membership;
 pub(crate) mod notes;
 pub(crate) mod outputs;
+pub(crate) mod packed;
 pub(crate) mod pause;
 pub(crate) mod per_incarnation;
 mod proposing;
 mod recovery;
 pub(crate) mod requests;
+pub(crate) mod rest;
 pub(crate) mod snapshot_transfer;
 mod timers;
 mod transferring;
@@ -44,6 +46,7 @@ use crate::replica::requests::Requests;
 pub(crate) use crate::replica::requests::proposals::NODE_STOPPED;
 use crate::replica::requests::proposals::Unawaited;
 use crate::replica::requests::queue::QueuedCommand;
+use crate::replica::rest::Activity;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 
 /// Buffers that are reused between steps.
@@ -52,6 +55,12 @@ struct Buffers<M> {
     entries: Vec<Entry>,
     sent: Vec<Sent>,
     own_entries: Vec<effects::OwnEntries<M>>,
+}
+
+impl<M> Default for Buffers<M> {
+    fn default() -> Self {
+        Self { entries: Vec::new(), sent: Vec::new(), own_entries: Vec::new() }
+    }
 }
 
 /// One member of a cluster, as a synchronous state machine. See the top of this file.
@@ -128,20 +137,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         (self.cx.now, self.cx.wall) = (now, wall);
         self.continue_bootstrap();
-        if now >= self.engine.deadline() && self.members.may_act(self.engine.membership(), &self.cx) {
+        let (ticks, is_awake) = (self.cx.activity != Activity::Resting, self.cx.activity == Activity::Awake);
+        if ticks && now >= self.engine.deadline() && self.members.may_act(self.engine.membership(), &self.cx)
+        {
             // The state machine may have restored a newer snapshot than the engine knows of.
             let known = self.apply.queue.applied().min(self.cx.standing.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
         }
         self.requests.forwarding.pause.pass(now);
-        self.exchange_versions();
+        if is_awake {
+            self.exchange_versions();
+        }
         if self.members.bootstrap.is_none() {
             self.offer_leadership_if_full();
             self.check_removal();
             self.requests.proposals.expire_unproposed(now);
-            self.maintain_addresses();
-            self.propose_queued();
+            if is_awake {
+                self.maintain_addresses();
+                self.propose_queued();
+            }
             self.begin_reads();
             self.retry_transfers();
             self.trim_log(None);

@@ -2,7 +2,7 @@
 
 use consensus_api::{
     Effects, Engine, Event, Identity, Index, LogSummary, Membership, NodeId, Op, Recovered, Setup,
-    SnapshotMark, StartError, Time,
+    SnapshotMark, StartError, Time, WriteSeq,
 };
 
 use crate::options::Options;
@@ -61,16 +61,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let members = (&identity, &options, &initial_members);
         let members = Members::recover(members, (&outline, is_substitute), snapshot.as_ref(), bootstrap);
         let mut replica = Self {
-            log: LogState::recover(&options, engine.standing().commit, &outline),
+            log: LogState::new(&options, (engine.standing().commit, outline.compacted), WriteSeq(0)),
             apply: Apply::recover(&options, restored),
             requests: Requests::new(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
             members,
             defers_commit_notice: false,
             stopped: None,
-            buffers: Buffers { entries: Vec::new(), sent: Vec::new(), own_entries: Vec::new() },
+            buffers: Buffers::default(),
             out: Outputs::default(),
-            cx: Context::new(identity, options, (E::CAPABILITIES, engine.standing()), now),
+            cx: Context::new(identity, options.into(), (E::CAPABILITIES, engine.standing()), now),
             engine,
             effects,
         };

@@ -5,12 +5,14 @@
 use consensus_api::{Engine, Time};
 
 use crate::replica::Replica;
+use crate::replica::rest::Activity;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// When to call [`advance`](Self::advance) again if nothing happens before.
     pub fn deadline(&self) -> Time {
         let Self { cx, engine, log, requests, transfers, members, .. } = self;
-        let may_act = members.may_act(engine.membership(), cx);
+        let may_act = members.may_act(engine.membership(), cx) && cx.activity != Activity::Resting;
+        let if_awake = |deadline| if cx.activity == Activity::Awake { deadline } else { Time::MAX };
         let timers = [
             // The engine's election timeout, heartbeat or retry.
             if may_act { engine.deadline() } else { Time::MAX },
@@ -31,11 +33,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             // An admin request reaches its deadline, or is sent again.
             members.admin.next_deadline(),
             // Addresses are asked for or recorded, or the transport forgets a removed member.
-            members.peers.next_deadline(),
+            if_awake(members.peers.next_deadline()),
             // This node checks whether it was removed, or asks for its vote back.
             members.removal.next_deadline(),
             // Members are asked for their versions, or the wait for their versions or command forms ends.
-            members.versions.next_deadline(),
+            if_awake(members.versions.next_deadline()),
         ];
         timers.into_iter().min().unwrap_or(Time::MAX)
     }

@@ -3,6 +3,7 @@
 use consensus_api::{Engine, Generation, Identity, Index, LogTime, NodeId, Standing, Time};
 
 use crate::cluster_version::Upgrade;
+use crate::options::Options;
 use crate::replica::Replica;
 use crate::status::{Removal, StoreRefusal};
 
@@ -38,6 +39,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// The node's identity.
     pub const fn identity(&self) -> &Identity {
         &self.cx.identity
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.cx.options
     }
 
     /// The engine, for reading.

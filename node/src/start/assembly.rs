@@ -1,34 +1,31 @@
 //! [`Parts`]: the parts of a node, recovered and ready, and how they are started.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus_api::{
-    Clock, Engine, LogStorage, Payload, SnapshotStorage, StartError, StateMachine, Transport,
+    Clock, Engine, GroupId, LogStorage, Payload, SnapshotStorage, StartError, StateMachine, Transport,
 };
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tracing::Instrument;
 
 use crate::applier::Applier;
 use crate::applier::placement::Placement;
-use crate::applier::worker::Worker;
-use crate::applier::worker_port::WorkerPort;
-use crate::driver::Driver;
-use crate::driver::execute::Submission;
-use crate::driver::gathering::Gathering;
-use crate::driver::inputs::Inputs;
-use crate::driver::snapshot_io::Chunks;
+use crate::applier::worker::PackedWorker;
+use crate::applier::worker_port::{Threads, WorkerPort};
+use crate::driver::inputs::Intake;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
-use crate::driver::timer::DriverTimer;
+use crate::driver::{Driver, DriverParts};
+use crate::groups::tenancy::Tenancy;
 use crate::handle::Node;
 use crate::handle::budget::Budget;
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::Meter;
-use crate::options::{FRAME_OVERHEAD_BYTES, Options};
+use crate::options::Options;
 use crate::replica::Replica;
 use crate::start::given_state;
+use crate::start::hosting::Hosting;
 
 /// The parts of a node. Log and snapshots are recovered, and the transport carries frames.
 pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
@@ -46,7 +43,11 @@ pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> {
     /// Starts the node, within the span that this is called in.
-    pub(crate) fn start<D>(self, runtime: &Handle) -> Result<Node<S, D>, StartError> {
+    pub(crate) fn start<D>(
+        self,
+        hosting: Option<Hosting>,
+        runtime: &Handle,
+    ) -> Result<Node<S, D>, StartError> {
         let Self {
             mut replica,
             applier,
@@ -58,48 +59,44 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             placement,
             proofreads,
         } = self;
-        replica.set_command_form(S::Command::form());
+        match &hosting {
+            Some(Hosting { interned, .. }) => {
+                replica.share(interned.options(&options), interned.form::<S::Command>());
+            }
+            None => replica.set_command_form(S::Command::form()),
+        }
         if replica.counts_given_state()
             && let Some(given) = given_state::summary(applier.machine())
         {
             replica.set_given_state(given);
         }
         let identity = replica.identity().clone();
-        let (budget, requests, receiver) = Budget::channel(options.request_bytes_max);
-        let (feedback, feedbacks) = mpsc::unbounded_channel();
+        let post = hosting.as_ref().map(|hosting| &hosting.claim.0);
+        let group = post.map(|post| post.group);
+        let (budget, requests, receiver) =
+            Budget::channel(options.request_bytes_max, post.map(|post| post.exchange.budget.clone()));
+        let threads =
+            post.map_or(Threads::Own(identity.node), |post| Threads::Shared(post.exchange.pools.clone()));
         let (status, statuses) = watch::channel(status_of(&replica, transport.peers()));
         let (upgrade, upgrades) = watch::channel(replica.upgrade());
-        let bytes_max = transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
-        let (chunk_orders, chunk_reports, chunks) = Chunks::spawn(snapshots.clone(), bytes_max, runtime);
         let kept = Arc::downgrade(&snapshots);
-        let feedback = (feedback, runtime.clone());
-        let worker = Worker::new(applier, snapshots, feedback, (placement, proofreads));
-        let name = format!("apply-{}", identity.node);
-        let worker = WorkerPort::new(worker, name).map_err(no_thread)?;
-        let driver = Driver {
-            reader: storage.reader(),
+        let worker = PackedWorker::new(applier, snapshots, runtime.clone(), (placement, proofreads));
+        replica.log_time_passes(clock.now(), worker.log_time());
+        let mut worker = WorkerPort::new(worker, threads);
+        worker.0.place().map_err(no_thread)?;
+        let parts = DriverParts {
+            tenancy: hosting.map(|hosting| Tenancy::new(hosting.claim, &mut replica)),
+            replica,
             log: storage,
             transport,
-            timer: DriverTimer::new(clock.timer()),
             clock,
-            inputs: Inputs::new(receiver, budget.clone(), feedbacks, chunk_reports),
-            worker,
-            chunk_orders,
-            chunks,
+            intake: Intake::new(receiver, budget.clone()),
             publisher: StatusPublisher::new(status, upgrade),
-            meter: Meter::new(&identity),
-            admin_requests: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
-            ticket: 0,
-            stopping: None,
-            grace: options.request_deadline / 2,
-            submission: Submission::default(),
-            gathering: Gathering::default(),
-            frames: Vec::new(),
-            replica,
+            meter: Meter::new(&identity, group),
         };
-        runtime.spawn(driver.run().in_current_span());
-        Ok(Node::new(Shared::new(&identity, requests, budget, (statuses, upgrades), &options, kept)))
+        runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());
+        let whose = (&identity, group.unwrap_or(GroupId::ZERO));
+        Ok(Node::new(Shared::new(whose, requests, budget, (statuses, upgrades), &options, kept)))
     }
 }
 

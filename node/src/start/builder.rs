@@ -21,6 +21,7 @@ use crate::replica::{Replica, Start};
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
 use crate::start::given_state;
+use crate::start::hosting::Hosting;
 use crate::system_clock::SystemClock;
 
 impl<S: StateMachine, D> Node<S, D> {
@@ -68,6 +69,8 @@ pub struct Builder<S, D, E, L, T> {
     proofreads: bool,
     /// The program has not named an engine.
     by_default: bool,
+    /// Set for a group of a host.
+    hosting: Option<Hosting>,
     engines: PhantomData<fn() -> (D, E)>,
 }
 
@@ -87,6 +90,7 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
             joins: false,
             proofreads: cfg!(debug_assertions),
             by_default: false,
+            hosting: None,
             engines: PhantomData,
         }
     }
@@ -123,7 +127,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
-        let Self { cluster, node, members, machine, storage, transport, .. } = self;
+        let Self { cluster, node, members, machine, storage, transport, hosting, .. } = self;
         let Self { clock, options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
         let engines = PhantomData;
@@ -141,8 +145,21 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             joins,
             proofreads,
             by_default,
+            hosting,
             engines,
         }
+    }
+
+    /// Makes the node a group of a host, with the host's clock.
+    pub(crate) fn hosted(mut self, hosting: Hosting, engine_options: Option<Box<dyn Any + Send>>) -> Self {
+        self.clock = Some(hosting.claim.0.exchange.clock.clone());
+        if let Some(seed) = hosting.simulation_seed {
+            // What is measured, or needs a thread, would differ from run to run.
+            (self.options.seed, self.proofreads) = (Some(seed), false);
+            self.apply_on =
+                self.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
+        }
+        Self { hosting: Some(hosting), engine_options, ..self }
     }
 
     /// Sets the options of the engine named so far.
@@ -230,19 +247,22 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let Self { cluster, node, members, machine, mut storage, mut transport, .. } = self;
+        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, .. } = self;
         let Self { clock, mut options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         options.check(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-        let (incarnation, seed) = (Incarnation(draw()?), options.seed.map_or_else(draw, Ok)?);
+        let simulated = hosting.as_ref().and_then(|hosting| hosting.simulation_seed);
+        let (incarnation, seed) =
+            (Incarnation(simulated.map_or_else(draw, Ok)?), options.seed.map_or_else(draw, Ok)?);
         let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let mut identity =
             Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
         // From here on all log lines name the node, also those of threads and tasks that begin meanwhile.
-        let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster);
+        let group = hosting.as_ref().map(|hosting| hosting.claim.0.group.0);
+        let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
         let _within = span.entered();
         let mut recovered = storage.attach(&identity)?;
         identity.store = recovered.store;
@@ -258,11 +278,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if own.is_some() {
             options.apply_ahead_bytes_max = 0;
         }
-        let placement = match apply_on {
-            Some(on) => Placement::set(on),
-            None if own.is_some() || machine.may_block() => Placement::set(ApplyOn::Thread),
-            None => Placement::measured(options.timing.heartbeat),
-        };
+        let placement = Placement::of(&machine, apply_on, options.timing.heartbeat);
         let begins = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
         let mut applier =
             Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
@@ -291,7 +307,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         replica.advertise(transport.advertised_address());
         let parts =
             Parts { replica, applier, snapshots, storage, transport, clock, options, placement, proofreads };
-        parts.start(&runtime)
+        parts.start(hosting, &runtime)
     }
 }
 
@@ -345,7 +361,7 @@ fn restore_newest<S: StateMachine>(
     Ok(Some(mark))
 }
 
-fn draw() -> Result<u64, StartError> {
+pub(crate) fn draw() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",
         problem: "must be given, because the system has no source of randomness",

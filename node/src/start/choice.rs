@@ -1,6 +1,6 @@
 //! [`Choice`]: which engine a node is to run.
 
-use consensus_api::{Engine, LogStorage, StartError, StateMachine, Transport};
+use consensus_api::{Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
 
 use crate::handle::Node;
 use crate::start::builder::Builder;
@@ -21,6 +21,12 @@ pub trait Choice: Sized {
         S: StateMachine,
         L: LogStorage,
         T: Transport;
+
+    /// The engine that [`start`](Self::start) runs on a log of that engine, or on a new one. A [`Host`](crate::Host) needs to know.
+    fn name(of_log: Option<&str>) -> Option<EngineName> {
+        let _ = of_log;
+        None
+    }
 }
 
 impl<E: Engine> Choice for E {
@@ -31,5 +37,9 @@ impl<E: Engine> Choice for E {
         T: Transport,
     {
         builder.start_engine()
+    }
+
+    fn name(_: Option<&str>) -> Option<EngineName> {
+        Some(E::NAME)
     }
 }

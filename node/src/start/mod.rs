@@ -5,6 +5,7 @@ pub(crate) mod builder;
 pub(crate) mod change_engine;
 pub(crate) mod choice;
 pub(crate) mod given_state;
+pub(crate) mod hosting;
 pub(crate) mod restore_backup;
 pub(crate) mod unsafe_recovery;
 pub(crate) mod write_backup;

@@ -15,6 +15,7 @@ mod phase_one;
 mod proposals;
 mod proposer;
 mod reads;
+mod rest;
 mod slots;
 mod snapshot;
 mod start;
@@ -235,6 +236,18 @@ impl Engine for MultiPaxos {
             return Some(true);
         }
         self.timers.hears(leading.peer(member)?.contact.0)
+    }
+
+    fn may_rest(&self) -> bool {
+        self.is_idle()
+    }
+
+    fn heartbeat(&self, member: NodeId) -> Option<Message> {
+        self.heartbeat_to(member)
+    }
+
+    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+        self.on_pulse(member, at);
     }
 
     fn check(&self) -> u64 {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus_api::{NodeId, Time};
-use tokio::sync::mpsc::UnboundedSender;
+use futures::channel::mpsc::UnboundedSender;
+use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkOrder;
 
@@ -15,14 +16,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct ChunkOrders {
     orders: UnboundedSender<ChunkOrder>,
+    task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
     /// With the time of the last piece.
     receiving: BTreeMap<NodeId, Time>,
 }
 
 impl ChunkOrders {
-    pub(crate) const fn new(orders: UnboundedSender<ChunkOrder>) -> Self {
-        Self { orders, sending: BTreeSet::new(), receiving: BTreeMap::new() }
+    pub(crate) const fn new(orders: UnboundedSender<ChunkOrder>, task: JoinHandle<()>) -> Self {
+        Self { orders, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
+    }
+
+    /// Has the task close all snapshots, and waits until it has.
+    pub(crate) async fn end(self) {
+        drop(self.orders);
+        let _ = self.task.await;
     }
 
     pub(crate) fn send(&mut self, now: Time, order: ChunkOrder) {
@@ -32,7 +40,7 @@ impl ChunkOrders {
             ChunkOrder::Sent(_) | ChunkOrder::Silent(_) => {}
         }
         // The task that takes orders lives as long as this, unless it panics, which it reports.
-        let _ = self.orders.send(order);
+        let _ = self.orders.unbounded_send(order);
     }
 
     /// Has snapshots closed whose transfers have ended, or whose senders are silent.
@@ -40,18 +48,18 @@ impl ChunkOrders {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;
         }
-        let Self { orders, sending, receiving } = self;
+        let Self { orders, sending, receiving, .. } = self;
         sending.retain(|to| {
             let goes_on = is_sending(*to);
             if !goes_on {
-                let _ = orders.send(ChunkOrder::Sent(*to));
+                let _ = orders.unbounded_send(ChunkOrder::Sent(*to));
             }
             goes_on
         });
         receiving.retain(|from, last| {
             let goes_on = now < *last + SILENCE_MAX;
             if !goes_on {
-                let _ = orders.send(ChunkOrder::Silent(*from));
+                let _ = orders.unbounded_send(ChunkOrder::Silent(*from));
             }
             goes_on
         });
@@ -61,15 +69,16 @@ impl ChunkOrders {
 #[cfg(test)]
 mod tests {
     use consensus_api::Index;
-    use tokio::sync::mpsc::unbounded_channel;
+    use futures::channel::mpsc::unbounded;
 
     use super::*;
     use crate::replica::ChunkRead;
 
     #[test]
     fn a_snapshot_is_closed_once_its_transfer_has_ended() {
-        let (sender, mut taken) = unbounded_channel();
-        let mut orders = ChunkOrders::new(sender);
+        let (sender, mut taken) = unbounded();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let mut orders = ChunkOrders::new(sender, runtime.spawn(async {}));
         for to in [2, 3].map(NodeId) {
             orders.send(Time(0), ChunkOrder::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
             taken.try_recv().expect("it is on its way");

@@ -36,6 +36,8 @@ pub(crate) struct ApplyQueue {
     snapshotting: bool,
     /// A request waits for a snapshot.
     wanted: bool,
+    /// The room of its entries is needed.
+    compaction: Compaction,
     tail_behind_snapshot: LogTail,
     /// How far back the log is kept behind a snapshot: usually, and for members that lag.
     near: LogOffsets,
@@ -51,6 +53,48 @@ enum LogTail {
     /// The state holds data that neither an entry nor a snapshot does. A member that got only the log would lack it. So the snapshot is
     /// taken at once; if it fails, the next one follows the policy.
     Dropped { at_once: bool },
+}
+
+/// When the log is compacted, and how far.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Compaction {
+    ByPolicy,
+    /// The log is shared, and the room of these entries is needed: a snapshot is due.
+    Wanted,
+    /// Behind the snapshot under way only what lagging members need is kept.
+    Begun,
+}
+
+/// What is left of a queue that [is idle](ApplyQueue::is_idle).
+pub(crate) struct PackedQueue {
+    applied: Index,
+    bytes_since: u64,
+    entries_since: u64,
+    bytes_total: u64,
+    tail_behind_snapshot: LogTail,
+    points: [Box<[(Index, u64)]>; 2],
+}
+
+impl PackedQueue {
+    pub(crate) fn unpack(self, options: &Options) -> ApplyQueue {
+        let Self {
+            applied,
+            bytes_since,
+            entries_since,
+            bytes_total,
+            tail_behind_snapshot,
+            points: [near, far],
+        } = self;
+        let mut queue = ApplyQueue {
+            bytes_since,
+            entries_since,
+            tail_behind_snapshot,
+            bytes_total,
+            ..ApplyQueue::new(options, applied)
+        };
+        (queue.near.points, queue.far.points) = (near.into_vec().into(), far.into_vec().into());
+        queue
+    }
 }
 
 /// The largest and smallest distance between two points of the log whose offset is remembered.
@@ -79,10 +123,38 @@ impl ApplyQueue {
             entries_since: 0,
             snapshotting: false,
             wanted: false,
+            compaction: Compaction::ByPolicy,
             tail_behind_snapshot: LogTail::Kept,
             near: LogOffsets::new(apart, keep_bytes.saturating_add(snapshot_every_bytes)),
             far: LogOffsets::new(far_apart, keep_bytes_max.saturating_add(snapshot_every_bytes)),
             bytes_total: 0,
+        }
+    }
+
+    /// Whether the state machine has nothing to do, and no snapshot is due.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.applied.next() == self.next
+            && !self.loading
+            && !self.snapshotting
+            && !self.is_restoring()
+            && !self.is_snapshot_due()
+    }
+
+    pub(crate) fn pack(self) -> PackedQueue {
+        let Self {
+            applied, bytes_since, entries_since, bytes_total, tail_behind_snapshot, near, far, ..
+        } = self;
+        let points = [near, far].map(|offsets| offsets.points.iter().copied().collect());
+        PackedQueue { applied, bytes_since, entries_since, bytes_total, tail_behind_snapshot, points }
+    }
+
+    pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
+    pub(crate) const fn want_compaction(&mut self) {
+        if self.takes_snapshots() && !self.snapshotting && self.applied.0 > 0 {
+            self.compaction = Compaction::Wanted;
         }
     }
 
@@ -179,7 +251,8 @@ impl ApplyQueue {
             snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
         let is_urgent = self.tail_behind_snapshot == LogTail::Dropped { at_once: true };
         let is_needed = is_urgent && self.takes_snapshots() && self.next > Index(1);
-        !self.snapshotting && (self.wanted || says_policy || is_needed)
+        !self.snapshotting
+            && (self.wanted || says_policy || is_needed || self.compaction == Compaction::Wanted)
     }
 
     /// Sets whether a request waits for a snapshot, whatever the policy says.
@@ -207,6 +280,8 @@ impl ApplyQueue {
         let due = self.is_snapshot_due();
         if due {
             self.snapshotting = true;
+            self.compaction =
+                if self.compaction == Compaction::Wanted { Compaction::Begun } else { Compaction::ByPolicy };
             if let LogTail::Dropped { at_once } = &mut self.tail_behind_snapshot {
                 *at_once = false;
             }
@@ -228,7 +303,11 @@ impl ApplyQueue {
             return index.next();
         }
         let CompactionPolicy { keep_bytes, keep_bytes_max, .. } = self.policy;
-        let usual = self.near.back_from(index, keep_bytes);
+        let usual = if self.compaction == Compaction::Begun {
+            index.next()
+        } else {
+            self.near.back_from(index, keep_bytes)
+        };
         let at_most = self.far.back_from(index, keep_bytes_max);
         // If snapshots go by entries alone, nothing else bounds what is remembered.
         self.near.forget_before(usual);

@@ -10,7 +10,7 @@ pub(crate) struct LogOffsets {
     apart_bytes: u64,
     /// No caller looks farther back than this.
     reach_bytes: u64,
-    points: VecDeque<(Index, u64)>,
+    pub(super) points: VecDeque<(Index, u64)>,
 }
 
 impl LogOffsets {

@@ -7,7 +7,7 @@ pub(crate) mod snapshots;
 
 use consensus_api::Index;
 
-use self::apply_queue::ApplyQueue;
+use self::apply_queue::{ApplyQueue, PackedQueue};
 use self::retention::LogRetention;
 use self::snapshots::SnapshotWaiters;
 use crate::options::Options;
@@ -31,5 +31,29 @@ impl Apply {
             // On a slow link a frame of entries may take as long as a piece of a snapshot.
             retention: LogRetention::new(options.timing.election_timeout_min * 32),
         }
+    }
+
+    pub(crate) fn pack(self) -> PackedApply {
+        let Self { queue, snapshot, waiters: _, retention } = self;
+        PackedApply {
+            queue: queue.pack(),
+            snapshot,
+            retention: (!retention.is_empty()).then(|| Box::new(retention)),
+        }
+    }
+}
+
+/// What is left of that while a replica rests.
+pub(crate) struct PackedApply {
+    queue: PackedQueue,
+    snapshot: Index,
+    retention: Option<Box<LogRetention>>,
+}
+
+impl PackedApply {
+    pub(crate) fn unpack(self, options: &Options) -> Apply {
+        let new = Apply::recover(options, self.snapshot);
+        let retention = self.retention.map_or(new.retention, |retention| *retention);
+        Apply { queue: self.queue.unpack(options), retention, ..new }
     }
 }

@@ -37,6 +37,11 @@ impl LogRetention {
         Self { patience, behind: BTreeMap::new(), kept_behind: None }
     }
 
+    /// Whether no member is known to lag, and no log is kept for one.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.behind.is_empty() && self.kept_behind.is_none()
+    }
+
     /// This member will need everything from `next` on.
     pub(crate) fn expect(&mut self, now: Time, member: NodeId, next: Index) {
         self.behind.insert(member, Behind { next, until: now + self.patience });

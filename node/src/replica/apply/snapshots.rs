@@ -15,6 +15,12 @@ const NOTHING_YET: &str = "this node has nothing yet to take a snapshot of: it h
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotWaiters(Vec<(u64, Index)>);
 
+impl SnapshotWaiters {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 impl Apply {
     /// Takes a request for a snapshot of all that the state machine was given so far. A node that is no member has none.
     pub(crate) fn take_snapshot(&mut self, ticket: u64, is_member: bool, cx: &mut Context) {

@@ -30,6 +30,11 @@ pub(crate) struct Block {
 }
 
 impl EntryBlocks {
+    /// Whether nothing is being read for a peer.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.loading.is_empty()
+    }
+
     /// The start of this range as a block. `Err` says what to read if it is only on disk; `Err(None)` if that is being read already.
     pub(crate) fn fill(
         &mut self,

@@ -6,7 +6,7 @@ pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Effects, Index, LogSummary, Op, Time};
+use consensus_api::{Effects, Index, Op, Time, WriteSeq};
 
 use self::cache::Cache;
 use self::disk_space::DiskSpace;
@@ -28,12 +28,13 @@ pub(crate) struct LogState<M> {
 }
 
 impl<M> LogState<M> {
-    pub(crate) fn recover(options: &Options, commit: Index, outline: &LogSummary) -> Self {
+    /// A log in which all writes up to `written` are durable.
+    pub(crate) fn new(options: &Options, (commit, compacted): (Index, Index), written: WriteSeq) -> Self {
         Self {
             commit,
-            compacted: outline.compacted,
+            compacted,
             cache: Cache::new(options.cache_bytes_max),
-            writes: WritePipeline::default(),
+            writes: WritePipeline::after(written),
             blocks: EntryBlocks::default(),
             disk_space: DiskSpace::new(),
             disk_silent_since: Time::ZERO,
@@ -89,13 +90,13 @@ impl<M> LogState<M> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, Generation, WriteSeq};
+    use consensus_api::{Entry, Generation};
 
     use super::*;
 
     #[test]
     fn what_is_committed_counts_as_durable_once_it_is_on_this_disk() {
-        let mut log = LogState::recover(&Options::default(), Index::ZERO, &LogSummary::default());
+        let mut log = LogState::new(&Options::default(), (Index::ZERO, Index::ZERO), WriteSeq(0));
         let mut effects = Effects::<()>::new();
         for index in [1, 2] {
             effects.write(Op::Put(Entry::noop(Generation::ZERO, Index(index))));

@@ -49,6 +49,11 @@ impl<M> Default for WritePipeline<M> {
 }
 
 impl<M> WritePipeline<M> {
+    /// All writes up to this number are durable, and there are no others.
+    pub(crate) fn after(written: WriteSeq) -> Self {
+        Self { queued_seq: written, durable: written, ..Self::default() }
+    }
+
     /// The engine put an entry in write `seq`.
     pub fn put(&mut self, seq: WriteSeq, index: Index) {
         while self.undurable.back().is_some_and(|(_, lowest)| *lowest >= index) {

@@ -166,6 +166,11 @@ impl<O: Clone> Members<O> {
     pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<Membership> {
         let bootstrap = self.bootstrap.as_mut()?;
         let odd = self.initial_state.given_another(bootstrap.met());
+        // A host does not know which groups its damaged log had. A substitute answers nobody, so those that have answered are new disks.
+        let are_all_new = !bootstrap.met.is_empty() && bootstrap.bootstrapped_by.is_none();
+        if cx.is_hosted && are_all_new && bootstrap.missing().is_empty() {
+            self.stores.begin_anew();
+        }
         let is_substitute = self.stores.is_substitute();
         let initial = bootstrap.complete(cx.identity.store).filter(|_| odd.is_empty() && !is_substitute);
         if initial.is_some() {

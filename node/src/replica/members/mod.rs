@@ -10,7 +10,7 @@ pub(crate) mod stores;
 pub(crate) mod transport_peers;
 pub(crate) mod versions;
 
-use consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark};
+use consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark, Time};
 
 use self::admin_requests::AdminRequests;
 use self::bootstrap::Bootstrap;
@@ -45,13 +45,28 @@ impl<O> Members<O> {
     ) -> Self {
         Self {
             admin: AdminRequests::new(),
-            peers: TransportPeers::new(options.timing.election_timeout_min * 4, outline),
+            peers: transport_peers(options, outline),
             stores: StoreGuard::new(is_substitute),
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
             initial_state: InitialState::recover(identity.node, snapshot, outline.snapshot.as_ref()),
             bootstrap,
             versions: Versions::new(),
         }
+    }
+
+    /// Whether nothing about the members is under way.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.bootstrap.is_none()
+            && !self.admin.is_busy()
+            && self.peers.is_settled()
+            && self.removal.next_deadline() == Time::MAX
+    }
+
+    pub(crate) fn pack(self) -> PackedMembers {
+        let Self { admin, peers, stores, removal, initial_state, bootstrap: _, versions } = self;
+        let (peers, stores) =
+            ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));
+        PackedMembers { admin, peers, stores, removal, initial_state, versions }
     }
 
     /// A member reports its version and the digest of its form, and may ask for this one's.
@@ -66,6 +81,29 @@ impl<O> Members<O> {
             self.peers.discovery.ask(cx.now);
         }
     }
+}
+
+/// What is left of that while a replica rests.
+pub(crate) struct PackedMembers {
+    admin: AdminRequests,
+    peers: Option<Box<TransportPeers>>,
+    stores: Option<Box<StoreGuard>>,
+    removal: RemovalDetector,
+    initial_state: InitialState,
+    versions: Versions,
+}
+
+impl PackedMembers {
+    pub(crate) fn unpack<O>(self, options: &Options) -> Members<O> {
+        let Self { admin, peers, stores, removal, initial_state, versions } = self;
+        let peers = peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
+        let stores = stores.map(|stores| *stores).unwrap_or_default();
+        Members { admin, peers, stores, removal, initial_state, bootstrap: None, versions }
+    }
+}
+
+fn transport_peers(options: &Options, outline: &LogSummary) -> TransportPeers {
+    TransportPeers::new(options.timing.election_timeout_min * 4, outline)
 }
 
 fn names(nodes: &[NodeId]) -> String {

@@ -37,6 +37,16 @@ impl StoreGuard {
         self.is_substitute
     }
 
+    /// All other initial members are new, too: so the damaged disk held nothing of this group.
+    pub(crate) const fn begin_anew(&mut self) {
+        self.is_substitute = false;
+    }
+
+    /// Whether it is as that of a new, ordinary disk.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.refused.is_empty() && self.own.is_none() && self.ahead.is_empty() && !self.is_substitute
+    }
+
     pub(crate) const fn own_refusal(&self) -> Option<&StoreRefusal> {
         self.own.as_ref()
     }
@@ -162,7 +172,7 @@ mod tests {
             membership: in_force.clone(),
             ..SnapshotMark::default()
         }));
-        let given = (&cx.identity, &cx.options, &in_force);
+        let given = (&cx.identity, &*cx.options, &in_force);
         let mut members = Members::<()>::recover(given, (&outline, false), None, None);
         assert!(members.admits(peer, recorded, &in_force, &mut cx));
         assert!(!members.admits(peer, other, &in_force, &mut cx));

@@ -6,21 +6,21 @@
 
 mod forms;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Membership, NodeId, Role, Time};
+use consensus_api::{Form, Membership, NodeId, Role, Time};
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::versions::forms::Forms;
+use crate::small_map::SmallMap;
 
 #[derive(Debug)]
 pub(crate) struct Versions {
     pub(crate) own: ClusterVersion,
     agreed: ClusterVersion,
-    reports: BTreeMap<NodeId, Report>,
+    reports: SmallMap<NodeId, Report>,
     /// When to ask the others again.
     ask_at: Time,
     /// The next deadline.
@@ -54,7 +54,7 @@ impl Versions {
         Self {
             own: ClusterVersion::with_machine(0),
             agreed: ClusterVersion::default(),
-            reports: BTreeMap::new(),
+            reports: SmallMap::default(),
             ask_at: Time::ZERO,
             look_at: Time::MAX,
             agreeing_until: Time::ZERO,
@@ -71,13 +71,22 @@ impl Versions {
         !self.agreed.covers(self.own)
     }
 
+    /// Whether this member runs a later version than the agreed one, and knows of no member that stands in the way.
+    pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
+        let is_behind = |member| match self.reports.get(member) {
+            Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
+            report => report == Some(&Report::Silent),
+        };
+        self.wants_more() && !members.members().any(is_behind)
+    }
+
     pub(crate) fn next_deadline(&self) -> Time {
         self.look_at.min(self.forms.next_deadline())
     }
 
     /// Whether this member has reported its version. If so, it reads messages that the first release could not.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
-        matches!(self.reports.get(&node), Some(Report::Runs(..)))
+        matches!(self.reports.get(node), Some(Report::Runs(..)))
     }
 
     /// A member became reachable.
@@ -89,7 +98,7 @@ impl Versions {
     /// This member became unreachable: a node that comes back under its number may run another version.
     pub(crate) fn lose(&mut self, now: Time, node: NodeId) {
         self.forms.lose(node);
-        if let Some(report @ Report::Runs(..)) = self.reports.get_mut(&node) {
+        if let Some(report @ Report::Runs(..)) = self.reports.get_mut(node) {
             *report = Report::Awaited(now);
             self.changes += 1;
         }
@@ -107,7 +116,7 @@ impl Versions {
 
     /// Notes that this member is asked.
     fn ask(&mut self, now: Time, node: NodeId, patience: Duration) {
-        let report = self.reports.entry(node).or_insert(Report::Awaited(now));
+        let report = self.reports.get_or(node, Report::Awaited(now));
         let before = *report;
         *report = match before {
             Report::Awaited(since) if since + patience <= now => Report::Silent,
@@ -120,7 +129,7 @@ impl Versions {
     /// The lowest version of all members, if all have reported theirs since then.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
         members.members().filter(|member| *member != me).try_fold(self.own, |lowest, member| {
-            match self.reports.get(&member)? {
+            match self.reports.get(member)? {
                 Report::Runs(version, at) if *at >= since => Some(lowest.lowest(*version)),
                 _ => None,
             }
@@ -146,7 +155,7 @@ impl Versions {
         if self.wants_more() {
             let others = members.members().filter(|node| *node != me);
             upgrade.behind = others
-                .filter_map(|node| match reports.get(&node)? {
+                .filter_map(|node| match reports.get(node)? {
                     Report::Runs(version, _) => (!version.covers(*own)).then_some((node, Some(*version))),
                     Report::Silent => Some((node, None)),
                     Report::Awaited(_) => None,
@@ -171,7 +180,7 @@ impl Versions {
         // A member with another version may well have other commands.
         let is_alike = version.machine == self.own.machine;
         if self.forms.hear(cx.now, from, if is_alike { form } else { 0 }) {
-            cx.send(from, PeerMessage::Form(self.forms.own().clone()));
+            cx.send(from, PeerMessage::Form(Form::clone(self.forms.own())));
         }
         if asks {
             self.send_version(from, false, cx);

@@ -10,7 +10,7 @@ use consensus_api::{Index, Time};
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
     /// Every write answered before this moment, anywhere, is applied here.
-    reached: Option<Time>,
+    pub(super) reached: Option<Time>,
     /// The same for moments whose index is not applied yet. Both halves ascend.
     ahead: VecDeque<(Index, Time)>,
 }

@@ -8,7 +8,7 @@ pub(crate) mod reads;
 pub(crate) mod waiting_list;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal};
+use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal, Time};
 
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};
@@ -25,6 +25,27 @@ pub(crate) struct Requests<P, R> {
     pub(crate) forwarding: Forwarding,
     aborted: Limit,
     forgotten: Limit,
+}
+
+/// What is left of them while a replica rests: the numbers that must never be used twice, and what is known of other members.
+pub(crate) struct PackedRequests {
+    proposals: [u64; 3],
+    reads: (u64, Option<Time>),
+    forwarding: Forwarding,
+    aborted: Generation,
+    forgotten: Generation,
+}
+
+impl PackedRequests {
+    pub(crate) fn unpack<P, R>(self, identity: &Identity, options: &Options) -> Requests<P, R> {
+        let [aborted, forgotten] =
+            [self.aborted, self.forgotten].map(|generation| Limit { generation, valid_behind: None });
+        let mut requests =
+            Requests { forwarding: self.forwarding, aborted, forgotten, ..Requests::new(identity, options) };
+        requests.proposals.resume(self.proposals);
+        requests.reads.resume(self.reads);
+        requests
+    }
 }
 
 /// A generation below which the engine has decided the fate of all proposals.
@@ -57,6 +78,24 @@ impl<P, R> Requests<P, R> {
             forwarding: Forwarding::default(),
             aborted: Limit::default(),
             forgotten: Limit::default(),
+        }
+    }
+
+    /// Whether nothing waits, not even what no client does.
+    pub(crate) fn is_idle(&self) -> bool {
+        let are_limits_taken = self.aborted.valid_behind.is_none() && self.forgotten.valid_behind.is_none();
+        self.proposals.is_idle() && self.reads.is_idle() && are_limits_taken
+    }
+
+    pub(crate) fn pack(self) -> PackedRequests {
+        let Self { proposals, reads, forwarding, aborted, forgotten } = self;
+        let (proposals, reads) = (proposals.counters(), reads.kept());
+        PackedRequests {
+            proposals,
+            reads,
+            forwarding,
+            aborted: aborted.generation,
+            forgotten: forgotten.generation,
         }
     }
 

@@ -107,6 +107,15 @@ impl<P> Proposals<P> {
         self.queue.is_empty() && self.retries.is_empty() && self.waiting.is_empty()
     }
 
+    /// All that must be kept of proposals while there are none.
+    pub(crate) const fn counters(&self) -> [u64; 3] {
+        [self.sequence, self.order, self.newest_taken]
+    }
+
+    pub(crate) const fn resume(&mut self, counters: [u64; 3]) {
+        [self.sequence, self.order, self.newest_taken] = counters;
+    }
+
     /// Whether there is something that can be proposed now. A retry waits while a later batch is under way, because it could end up
     /// behind it. It does not wait for earlier batches: they may have been lost.
     pub(crate) fn may_propose(&self) -> bool {

@@ -112,6 +112,20 @@ impl<R> Reads<R> {
         !queued && self.answered.is_empty() && !self.rounds.values().any(local)
     }
 
+    /// Whether no round is under way or wanted, for this node or another.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_empty() && self.rounds.is_empty() && !self.refresh
+    }
+
+    /// All that must be kept of reads while there are none: the next id, and how fresh the state is.
+    pub(crate) const fn kept(&self) -> (u64, Option<Time>) {
+        (self.next_id, self.freshness.reached)
+    }
+
+    pub(crate) const fn resume(&mut self, kept: (u64, Option<Time>)) {
+        (self.next_id, self.freshness.reached) = kept;
+    }
+
     /// Begins a round with everything queued, if there is anything and the backoff is over. Also says whether a lease may answer it.
     pub(crate) fn begin(&mut self, now: Time, generation: Generation) -> Option<(ReadId, bool)> {
         let lease = self.queue.is_empty() && !self.refresh;

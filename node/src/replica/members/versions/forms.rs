@@ -11,20 +11,21 @@
 //! Members send a digest first, and the form itself only if digests differ. Until it arrives, commands wait. A node that forwards one too
 //! early is asked to retry, and knows the form by then.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consensus_api::{Entry, Error, Form, Membership, NodeId, Reads, Time};
 
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
 use crate::replica::requests::queue::of_users;
+use crate::small_map::SmallMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Forms {
-    own: Form,
+    own: Arc<Form>,
     own_digest: u32,
     /// The members that run this version of the state machine, and have reported their form.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SmallMap<NodeId, Peer>,
     /// The members know this one's form.
     pub(crate) has_greeted: bool,
     /// Since when a member with another form is known.
@@ -54,7 +55,7 @@ enum Verdict {
 }
 
 impl Forms {
-    pub(crate) const fn own(&self) -> &Form {
+    pub(crate) fn own(&self) -> &Form {
         &self.own
     }
 
@@ -65,14 +66,14 @@ impl Forms {
     /// A member of this machine version reports the digest of its form, or 0. Returns whether it differs from this one's.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {
-            self.peers.remove(&from);
+            self.peers.remove(from);
         } else {
-            let peer = self.peers.entry(from).or_insert(Peer { digest, other: None, is_lost: false });
+            let peer = self.peers.get_or(from, Peer { digest, other: None, is_lost: false });
             peer.other.take_if(|_| peer.digest != digest);
             (peer.digest, peer.is_lost) = (digest, false);
         }
         self.note_mixture(now);
-        self.peers.get(&from).is_some_and(|peer| peer.digest != self.own_digest)
+        self.peers.get(from).is_some_and(|peer| peer.digest != self.own_digest)
     }
 
     /// A member reports its form.
@@ -106,7 +107,7 @@ impl Forms {
 
     /// The node that comes back under this number may run another program.
     pub(crate) fn lose(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(node) {
             peer.is_lost = true;
         }
     }
@@ -123,7 +124,7 @@ impl Forms {
 
     /// The voters that can read this one's commands, itself included, and those that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
-        let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(voter)?)?)));
+        let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(*voter)?)?)));
         let (others, alike): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
         let others = others.into_iter().map(|(node, _)| node).collect();
         (alike.len() + usize::from(voters.contains(&me)), others)
@@ -151,7 +152,7 @@ impl Forms {
 
 impl Forms {
     /// The form of this node's commands; unknown until it is set.
-    pub(crate) fn set_own(&mut self, form: Form) {
+    pub(crate) fn set_own(&mut self, form: Arc<Form>) {
         self.own_digest = form.digest();
         self.own = form;
     }
@@ -204,7 +205,7 @@ impl Forms {
         me: NodeId,
         members: &Membership,
     ) -> bool {
-        let Some(peer) = self.peers.get(&from) else { return false };
+        let Some(peer) = self.peers.get(from) else { return false };
         let mut commands = of_users(entry.kind, entry.commands());
         match self.reads(peer) {
             Some(Reads::All) if peer.digest == self.own_digest => false,
@@ -229,7 +230,7 @@ mod tests {
 
     fn of<T: serde::de::DeserializeOwned>() -> Forms {
         let own = Form::of::<T>();
-        Forms { own_digest: own.digest(), own, ..Forms::default() }
+        Forms { own_digest: own.digest(), own: own.into(), ..Forms::default() }
     }
 
     /// Member 1, whose commands are numbers; the others tell texts, numbers or nothing.
@@ -238,7 +239,7 @@ mod tests {
         for (node, other) in (2..).map(NodeId).zip(others) {
             let Some(other) = other else { continue };
             if forms.hear(Time::ZERO, node, other.own_digest) {
-                forms.learn(Time::ZERO, node, other.own.clone());
+                forms.learn(Time::ZERO, node, other.own().clone());
             }
         }
         let voters: Vec<_> = (1..=others.len() as u64 + 1).map(NodeId).collect();

@@ -1,0 +1,173 @@
+//! Durable writes of 256 clients that are spread over more and more groups, and what a busy group does to an idle one.
+//!
+//! Three hosts and their clients share this process, `#[tokio::main]` and one disk. They talk over TCP, and have the defaults.
+//!
+//! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS]`
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use benches::Failure;
+use benches::load::{Latency, Outcome, closed_loop};
+use benches::median::median;
+use benches::process::number;
+use benches::sink::Sink;
+use bytes::Bytes;
+use futures::future::{join_all, try_join_all};
+use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+const CLIENTS: usize = 256;
+const COMMAND: Raw = Raw(Bytes::from_static(&[7; 256]));
+const IDS: [u64; 3] = [1, 2, 3];
+/// Writes to each group before it is measured: enough for its state machine to come to the group's task.
+const WARM_UP: usize = 300;
+
+struct Cluster {
+    /// Empty for nodes without hosts.
+    hosts: Vec<Host>,
+    /// The members of each group.
+    groups: Vec<Vec<Node<Sink>>>,
+    _folder: TempDir,
+}
+
+async fn transports() -> Result<Vec<Tcp>, Failure> {
+    let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
+    let peers: Vec<_> =
+        IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
+    Ok(IDS.iter().zip(listeners).map(|(id, listener)| listener.with_peers(*id, &peers[..])).collect())
+}
+
+impl Cluster {
+    /// With 0 groups: one group of nodes without hosts.
+    async fn start(groups: u32) -> Result<Self, Failure> {
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let (mut hosts, mut alone) = (Vec::new(), Vec::new());
+        for (id, tcp) in IDS.into_iter().zip(transports().await?) {
+            let path = folder.path().join(id.to_string());
+            if groups == 0 {
+                alone.push(
+                    Node::builder("bench", id, IDS, Sink(0))
+                        .storage(FileLog::open(path)?)
+                        .transport(tcp)
+                        .start()?,
+                );
+            } else {
+                hosts.push(Host::builder("bench", id).storage(FileLogs::open(path)?).transport(tcp).start()?);
+            }
+        }
+        let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
+        let groups =
+            if groups == 0 { vec![alone] } else { (1..=groups).map(members).collect::<Result<_, _>>()? };
+        let cluster = Self { hosts, groups, _folder: folder };
+        for leaders in cluster.leaders().await?.chunks(64) {
+            try_join_all(leaders.iter().flat_map(|leader| (0..WARM_UP).map(|_| leader.propose(COMMAND))))
+                .await?;
+        }
+        Ok(cluster)
+    }
+
+    async fn leaders(&self) -> Result<Vec<Node<Sink>>, Failure> {
+        let mut leaders = Vec::new();
+        for members in &self.groups {
+            let leader = members[0].wait_for_leader().await?;
+            leaders.extend(members.iter().find(|member| member.id() == leader).cloned());
+        }
+        Ok(leaders)
+    }
+
+    async fn stop(self) {
+        join_all(self.hosts.iter().map(Host::shutdown)).await;
+        join_all(self.groups.iter().flatten().map(Node::shutdown)).await;
+    }
+}
+
+/// Each client has its own groups if there are enough, and writes to them in turn.
+async fn load(leaders: Vec<Node<Sink>>, time: Duration) -> Result<Outcome, Failure> {
+    let turns: Arc<Vec<AtomicUsize>> = Arc::new((0..CLIENTS).map(AtomicUsize::new).collect());
+    let write = move |client: usize| {
+        let written = leaders[turns[client].fetch_add(CLIENTS, Relaxed) % leaders.len()].propose(COMMAND);
+        async { written.await.map(drop) }
+    };
+    Ok(closed_loop(CLIENTS, time, 8, write).await?)
+}
+
+/// The p99 of single writes with pauses between them.
+async fn seldom(leader: &Node<Sink>, time: Duration) -> Result<f64, Failure> {
+    let (began, mut latency) = (Instant::now(), Latency::default());
+    while began.elapsed() < time {
+        sleep(Duration::from_millis(2)).await;
+        let asked = Instant::now();
+        leader.propose(COMMAND).await?;
+        latency.record(asked.elapsed());
+    }
+    Ok(latency.ms_at(0.99))
+}
+
+async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
+    let leaders = cluster.leaders().await?;
+    // Both are led by the same host.
+    let idle = leaders[1..]
+        .iter()
+        .find(|leader| leader.id() == leaders[0].id())
+        .ok_or("no host leads two groups")?;
+    let mut rows = [const { Vec::new() }; 4];
+    for _ in 0..rounds {
+        let alone = seldom(idle, time).await?;
+        let (busy, beside) = tokio::try_join!(load(leaders[..1].to_vec(), time), seldom(idle, time))?;
+        let measured = [alone, beside, beside / alone, busy.latency.ms_at(0.99)];
+        rows.iter_mut().zip(measured).for_each(|(row, value)| row.push(value));
+    }
+    let [alone, beside, ratio, busy] = rows.map(|row| median(&row));
+    println!(
+        "\np99 of an idle group: {alone:.2} ms alone, {beside:.2} ms beside a busy one ({ratio:.2} times), whose own is {busy:.2} ms"
+    );
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    let (time, rounds) = (Duration::from_millis(number("--millis", 2000)?), number("--rounds", 5)?);
+    let (most, only) = (number("--groups-max", 1024)? as u32, number("--only", 1)? as u32);
+    let counts: Vec<u32> = if only > 1 {
+        vec![1, only]
+    } else {
+        [1, 0, 16, 256, 1024].into_iter().filter(|count| *count <= most).collect()
+    };
+    let mut clusters = Vec::new();
+    for count in &counts {
+        clusters.push(Cluster::start(*count).await?);
+    }
+    let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
+    for round in 0..rounds as usize {
+        for at in (0..counts.len()).map(|at| (at + round) % counts.len()) {
+            // Groups that are still awake would take processor time from the next measurement.
+            sleep(time.min(Duration::from_millis(1300))).await;
+            let Outcome { per_second, latency } = load(clusters[at].leaders().await?, time).await?;
+            results[at]
+                .iter_mut()
+                .zip([per_second, latency.ms_at(0.5), latency.ms_at(0.99)])
+                .for_each(|(all, it)| all.push(it));
+        }
+    }
+    println!("| groups | writes per second | % of one group | p50 ms | p99 ms |\n|---|---|---|---|---|");
+    for (count, [rates, p50, p99]) in counts.iter().zip(&results) {
+        let shares: Vec<f64> =
+            rates.iter().zip(&results[0][0]).map(|(rate, of_one)| 100.0 * rate / of_one).collect();
+        let name = if *count == 0 { "1, without a host".to_owned() } else { count.to_string() };
+        println!(
+            "| {name} | {:.0} | {:.0} | {:.2} | {:.2} |",
+            median(rates),
+            median(&shares),
+            median(p50),
+            median(p99)
+        );
+    }
+    if let Some(at) = counts.iter().position(|count| *count == 16) {
+        neighbours(&clusters[at], time, rounds).await?;
+    }
+    join_all(clusters.into_iter().map(Cluster::stop)).await;
+    Ok(())
+}

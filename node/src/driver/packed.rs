@@ -1,0 +1,98 @@
+//! A driver on a host. [`PackedDriver`] is the task of a group that rests. It keeps what a driver cannot make anew, and has no timer.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use consensus_api::{Arrival, Engine, LogStorage, StateMachine, Time, Transport};
+
+use crate::applier::worker::PackedWorker;
+use crate::applier::worker_port::{Threads, WorkerPort};
+use crate::driver::inputs::Intake;
+use crate::driver::status_publisher::StatusPublisher;
+use crate::driver::{Driver, DriverParts};
+use crate::groups::tenancy::Tenancy;
+use crate::meter::Meter;
+use crate::replica::packed::PackedReplica;
+
+pub(crate) struct PackedDriver<S: StateMachine, E, L, T> {
+    replica: PackedReplica<E>,
+    worker: PackedWorker<S>,
+    log: L,
+    transport: T,
+    intake: Intake<S>,
+    publisher: StatusPublisher,
+    meter: Meter,
+    tenancy: Tenancy,
+}
+
+impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+    /// Takes in what the host wants and has heard.
+    #[inline]
+    pub(super) fn take_notices(&mut self, now: Time) {
+        let Some(tenancy) = &mut self.tenancy else { return };
+        let has_frames = self.inputs.arrivals.iter().any(|arrival| matches!(arrival, Arrival::Frame { .. }));
+        if tenancy.before_events(&mut self.replica, now, has_frames) {
+            self.begin_to_stop(now);
+        }
+    }
+
+    /// Lets the replica rest or wake. Returns whether that has changed.
+    #[inline]
+    pub(super) fn review_rest(&mut self, now: Time) -> bool {
+        let Some(tenancy) = &mut self.tenancy else { return false };
+        let before = self.replica.activity();
+        tenancy.review(&mut self.replica, now, self.stopping.is_some());
+        before != self.replica.activity()
+    }
+
+    /// Whether the replica rests, and nothing is on its way to it from within this process.
+    pub(super) fn may_pack(&mut self) -> bool {
+        self.tenancy.is_some()
+            && self.replica.may_pack()
+            && self.stopping.is_none()
+            && self.admin_requests.is_empty()
+            && self.snapshots.is_empty()
+            && self.publisher.is_up_to_date()
+            && self.worker.is_idle()
+            && self.inputs.is_idle()
+    }
+
+    /// After [`may_pack`](Self::may_pack).
+    #[allow(
+        clippy::boxed_local,
+        clippy::unnecessary_box_returns,
+        reason = "the task must not have room for either"
+    )]
+    pub(super) fn pack(self: Box<Self>) -> Box<PackedDriver<S, E, L, T>> {
+        let Self { replica, log, transport, inputs, worker, publisher, meter, tenancy, .. } = *self;
+        let tenancy = tenancy.expect("only a host lets a replica rest");
+        let worker = worker.pack().expect("the worker is idle");
+        let (replica, intake) = (replica.pack(), inputs.into_intake());
+        Box::new(PackedDriver { replica, worker, log, transport, intake, publisher, meter, tenancy })
+    }
+}
+
+impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> PackedDriver<S, E, L, T> {
+    /// Ready once the replica is needed.
+    pub(super) fn poll_needed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.intake.poll_ready(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        self.tenancy.poll_needed(cx, self.replica.engine())
+    }
+
+    #[allow(
+        clippy::boxed_local,
+        clippy::unnecessary_box_returns,
+        reason = "the task must not have room for either"
+    )]
+    pub(super) fn unpack(self: Box<Self>) -> Box<Driver<S, E, L, T>> {
+        let Self { replica, worker, log, transport, intake, publisher, meter, tenancy } = *self;
+        let clock = Arc::clone(tenancy.clock());
+        let replica = replica.unpack(clock.now());
+        let worker = WorkerPort::new(worker, Threads::Shared(tenancy.pools().clone()));
+        let parts =
+            DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy: Some(tenancy) };
+        Box::new(Driver::new(parts, worker))
+    }
+}

@@ -1,0 +1,90 @@
+//! What handles ask of a driver, the request to stop included.
+
+use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport};
+
+use crate::driver::{Driver, Stopping};
+use crate::handle::request::Request;
+use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::status::SHUT_DOWN;
+
+impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+    pub(super) fn take_requests(&mut self, now: Time) {
+        if self.inputs.abandoned && self.stopping.is_none() {
+            self.begin_to_stop(now);
+        }
+        let mut requests = std::mem::take(&mut self.inputs.requests);
+        if let Some(last) = requests.last() {
+            self.gathering.follows_write = !matches!(last, Request::Read { .. });
+        }
+        for request in requests.drain(..) {
+            let issuer = &self.inputs.issuer;
+            let ticket = |waiter, bytes| ProposalTicket { waiter, share: issuer.share(bytes) };
+            match request {
+                Request::Propose { command, waiter, bytes } => {
+                    self.meter.proposed(1, command.len());
+                    self.replica.propose(now, command, ticket(waiter, bytes));
+                }
+                Request::ProposeBatch { count, commands, waiter, bytes } => {
+                    self.meter.proposed(count, commands.len());
+                    self.replica.propose_batch(now, count, commands, ticket(waiter, bytes));
+                }
+                Request::ProposeInSession { op, command, waiter, bytes } => {
+                    self.meter.proposed(1, command.len());
+                    self.replica.propose_in_session(now, *op, command, ticket(waiter, bytes));
+                }
+                Request::Read { level, read, bytes } => {
+                    self.meter.read();
+                    self.replica.read_at(now, level, ReadTicket { read, share: issuer.share(bytes) });
+                }
+                Request::Administer { admin_request, answer } => match self.checked(*admin_request) {
+                    Ok(admin_request) => {
+                        self.ticket += 1;
+                        self.admin_requests.insert(self.ticket, answer);
+                        self.replica.administer(now, admin_request, self.ticket);
+                    }
+                    // The caller may be gone.
+                    Err(error) => drop(answer.send(Err(error))),
+                },
+                Request::Note(note) => self.replica.note(note),
+                Request::Fail(cause) => self.replica.stop(cause),
+                Request::SuggestAddress(node, address) => {
+                    if self.replica.engine().membership().contains(node) {
+                        self.transport.suggest_address(node, &address);
+                    }
+                }
+                Request::Snapshot(answer) => {
+                    self.ticket += 1;
+                    self.snapshots.insert(self.ticket, answer);
+                    self.replica.take_snapshot(self.ticket);
+                }
+                Request::Members(answer) => {
+                    // The caller may be gone.
+                    let _ = answer.send(self.replica.engine().membership().clone());
+                }
+                Request::Stop(done) => {
+                    self.begin_to_stop(now).waiting.push(done);
+                }
+            }
+        }
+        self.inputs.requests = requests;
+    }
+
+    /// Begins an orderly stop, unless one is under way. A leader hands over leadership first.
+    pub(super) fn begin_to_stop(&mut self, now: Time) -> &mut Stopping {
+        if self.stopping.is_none() {
+            self.replica.hand_over(now);
+        }
+        let deadline = now + self.replica.options().request_deadline / 2;
+        self.stopping.get_or_insert(Stopping { deadline, waiting: Vec::new() })
+    }
+
+    pub(super) fn stop_if_quiet(&mut self, now: Time) {
+        if let Some(stopping) = &self.stopping {
+            self.replica.refuse_queued(SHUT_DOWN);
+            if self.replica.is_quiet() || now >= stopping.deadline {
+                self.replica.stop(SHUT_DOWN.to_owned());
+            }
+            self.timer.set_no_later_than(stopping.deadline);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! [`Mailbox`]: what has come for one group, and what its host wants of it.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use consensus_api::{Arrival, Generation, NodeId, Time};
+
+use crate::panics::lock;
+
+/// Bytes of frames in one mailbox, and in all of a host. More are dropped, so a group that takes none stops no other.
+const BYTES_MAX: usize = 64 << 20;
+const ALL_BYTES_MAX: usize = 512 << 20;
+/// A mailbox takes this much whatever the others hold.
+const BYTES_MIN: usize = 4 << 10;
+
+/// What a host wants of a replica, as bits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Notices(u8);
+
+impl Notices {
+    pub(crate) const NONE: Self = Self(0);
+    /// What its rest depends on has changed.
+    pub(crate) const CHECK: Self = Self(1);
+    /// A member needs heartbeats.
+    pub(crate) const WAKE: Self = Self(2);
+    /// The shared log needs the room of its entries.
+    pub(crate) const COMPACT: Self = Self(4);
+    pub(crate) const STOP: Self = Self(8);
+
+    pub(crate) const fn has(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Mailbox {
+    mail: Mutex<Mail>,
+    notices: AtomicU8,
+}
+
+#[derive(Default, Debug)]
+struct Mail {
+    arrivals: VecDeque<Arrival>,
+    bytes: usize,
+    waker: Option<Waker>,
+    /// The leader that has ceased to list the group, and when it was last vouched for.
+    unlisted: Option<(NodeId, Time)>,
+    /// The generation in which the replica rests.
+    resting: Option<Generation>,
+    /// It belongs to a replica, and not to a channel.
+    is_of_a_replica: bool,
+    /// The host's task is going to wake the replica.
+    is_queued: bool,
+}
+
+fn cost(arrival: &Arrival) -> usize {
+    size_of::<Arrival>() + if let Arrival::Frame { frame, .. } = arrival { frame.len() } else { 0 }
+}
+
+impl Mailbox {
+    /// Queues an arrival, if there is room. A replica that rests has nothing under way, and needs no news of connections. `all_bytes` counts
+    /// for the whole host.
+    pub(crate) fn deliver(&self, arrival: Arrival, all_bytes: &AtomicUsize) {
+        let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
+        let has_room = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
+        let is_needed =
+            mail.resting.is_none() || !matches!(arrival, Arrival::Connected(_) | Arrival::Unreachable(_));
+        if !is_needed || !has_room && mail.bytes + bytes > BYTES_MIN {
+            return;
+        }
+        all_bytes.fetch_add(bytes, Ordering::Relaxed);
+        mail.bytes += bytes;
+        mail.arrivals.push_back(arrival);
+        if mail.arrivals.len() == 1 {
+            mail.waker.iter().for_each(Waker::wake_by_ref);
+        }
+    }
+
+    pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<Arrival> {
+        let mut mail = lock(&self.mail);
+        mail.wakes(cx);
+        let Some(arrival) = mail.arrivals.pop_front() else { return Poll::Pending };
+        mail.bytes -= cost(&arrival);
+        all_bytes.fetch_sub(cost(&arrival), Ordering::Relaxed);
+        Poll::Ready(arrival)
+    }
+
+    /// Whether there are arrivals. If not, the next one wakes this task, and so does a notice; until then no memory is kept for them.
+    pub(crate) fn has_arrivals(&self, cx: &mut Context<'_>) -> bool {
+        let mut mail = lock(&self.mail);
+        mail.wakes(cx);
+        mail.arrivals.shrink_to_fit();
+        !mail.arrivals.is_empty()
+    }
+
+    /// Drops all arrivals, and returns their bytes.
+    pub(crate) fn clear(&self) -> usize {
+        std::mem::take(&mut *lock(&self.mail)).bytes
+    }
+
+    /// The replica finds the notices with its next round. It is not woken for them.
+    pub(crate) fn leave(&self, notices: Notices) {
+        self.notices.fetch_or(notices.0, Ordering::AcqRel);
+    }
+
+    pub(crate) fn wake(&self) {
+        lock(&self.mail).waker.iter().for_each(Waker::wake_by_ref);
+    }
+
+    /// Returns whether the replica is not waiting for its turn already.
+    pub(crate) fn queue_for_waking(&self) -> bool {
+        !std::mem::replace(&mut lock(&self.mail).is_queued, true)
+    }
+
+    pub(crate) fn wake_in_turn(&self) {
+        lock(&self.mail).is_queued = false;
+        self.wake();
+    }
+
+    pub(crate) fn is_of_a_replica(&self) -> bool {
+        lock(&self.mail).is_of_a_replica
+    }
+
+    pub(crate) fn set_of_a_replica(&self) {
+        lock(&self.mail).is_of_a_replica = true;
+    }
+
+    pub(crate) fn take_notices(&self) -> Notices {
+        match self.notices.load(Ordering::Relaxed) {
+            0 => Notices::NONE, // nearly always
+            _ => Notices(self.notices.swap(0, Ordering::AcqRel)),
+        }
+    }
+
+    pub(crate) fn set_unlisted(&self, leader: NodeId, vouched_at: Time) {
+        lock(&self.mail).unlisted = Some((leader, vouched_at));
+        self.leave(Notices::CHECK);
+    }
+
+    pub(crate) fn take_unlisted(&self) -> Option<(NodeId, Time)> {
+        lock(&self.mail).unlisted.take()
+    }
+
+    pub(crate) fn resting(&self) -> Option<Generation> {
+        lock(&self.mail).resting
+    }
+
+    pub(crate) fn set_resting(&self, generation: Option<Generation>) {
+        lock(&self.mail).resting = generation;
+    }
+}
+
+impl Mail {
+    fn wakes(&mut self, cx: &Context<'_>) {
+        self.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+    }
+}

@@ -1,0 +1,82 @@
+//! [`HostBudget`]: the bytes that the requests of all groups of a host may take together.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Mutex, Weak};
+
+use crate::panics::lock;
+
+/// A request takes from its group's [`Budget`](super::budget::Budget), and then from this one.
+pub(crate) struct HostBudget {
+    bytes_max: usize,
+    taken: AtomicUsize,
+    /// The groups whose first request waits for room here, in the order in which they came.
+    waiting: Mutex<VecDeque<Weak<dyn Waiting>>>,
+    /// The length of `waiting`: see the same in a group's budget.
+    queued: AtomicUsize,
+}
+
+/// A group with requests that wait.
+pub(crate) trait Waiting: Send + Sync {
+    /// It is no longer in the queue: it takes what there is, and queues again if that is not enough.
+    fn retry(&self);
+}
+
+impl HostBudget {
+    pub(crate) const fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            taken: AtomicUsize::new(0),
+            waiting: Mutex::new(VecDeque::new()),
+            queued: AtomicUsize::new(0),
+        }
+    }
+
+    /// Whether any group waits. A new request must not overtake it.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.queued.load(SeqCst) > 0
+    }
+
+    pub(crate) fn take(&self, bytes: usize) -> bool {
+        // A request larger than the budget goes alone, instead of waiting for ever.
+        let with_more =
+            |taken: usize| taken.checked_add(bytes).filter(|sum| *sum <= self.bytes_max || taken == 0);
+        self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
+    }
+
+    /// Takes so many bytes, or queues the group and sets its flag.
+    pub(crate) fn take_or_queue(
+        &self,
+        bytes: usize,
+        group: Weak<dyn Waiting>,
+        is_queued: &AtomicBool,
+    ) -> bool {
+        let mut waiting = lock(&self.waiting);
+        // First, so that whoever frees room from now on looks at the queue.
+        self.queued.store(waiting.len() + 1, SeqCst);
+        let is_taken = self.take(bytes);
+        if is_taken {
+            self.queued.store(waiting.len(), SeqCst);
+        } else {
+            is_queued.store(true, SeqCst);
+            waiting.push_back(group);
+        }
+        is_taken
+    }
+
+    /// Frees so many bytes, and gives each waiting group a turn while there is room. One that needs more queues again, behind the others.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.taken.fetch_sub(bytes, SeqCst);
+        for _ in 0..self.queued.load(SeqCst) {
+            let mut waiting = lock(&self.waiting);
+            let (next, left) = (waiting.pop_front(), waiting.len());
+            self.queued.store(left, SeqCst);
+            drop(waiting);
+            next.and_then(|group| group.upgrade()).into_iter().for_each(|group| group.retry());
+            // It found no room, so requests are under way, and their end leads here again.
+            if self.queued.load(SeqCst) > left {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! [`HostChannel`]: frames between hosts that belong to no group.
+
+use std::fmt;
+use std::task::{Context, Poll};
+
+use consensus_api::{
+    Arrival, Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError,
+};
+
+use crate::groups::post::Claim;
+use crate::host::Host;
+
+impl<D, E> Host<D, E> {
+    /// A transport to the channels of the same number on the other hosts, over this host's connections. For what is built on groups, such
+    /// as a router. The number must be one that no group uses, on any host.
+    ///
+    /// # Errors
+    /// [`StartError::Group`] if the number is 0 or in use here, or the host has stopped.
+    pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
+        let group = number.into();
+        let claim = match group {
+            GroupId::ZERO => Err("cannot be a channel; choose another number".to_owned()),
+            _ => Claim::new(&self.shared.common.exchange, group),
+        };
+        claim.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
+    }
+}
+
+/// See [`Host::channel`]. It needs no [`attach`](Transport::attach), and loses frames like any transport. The host runs for as long as
+/// this exists, unless it is shut down.
+pub struct HostChannel(Claim);
+
+impl Transport for HostChannel {
+    fn attach(&mut self, _: &Identity) -> Result<(), TransportError> {
+        Ok(())
+    }
+
+    fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        let post = &mut self.0.0;
+        if to == post.exchange.settings.node {
+            return Err(SendError::UnknownPeer);
+        }
+        post.send(to, lane, frame)
+    }
+
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+        self.0.0.poll_arrival(cx)
+    }
+
+    fn frame_bytes_max(&self) -> usize {
+        self.0.0.frame_bytes_max()
+    }
+
+    fn set_address(&self, node: NodeId, address: &str) {
+        self.0.0.set_address(node, address);
+    }
+}
+
+impl fmt::Debug for HostChannel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "HostChannel({})", self.0.0.group)
+    }
+}

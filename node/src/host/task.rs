@@ -1,0 +1,410 @@
+//! [`Task`]: the one task of a host. It sorts what arrives into mailboxes, drives the storage, sends the bundles, and keeps the pulses going.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use consensus_api::mutation::mutated;
+use consensus_api::{Arrival, Frame, GroupId, NodeId, Time};
+use futures::FutureExt;
+use tokio::sync::{oneshot, watch};
+
+use crate::driver::timer::DriverTimer;
+use crate::groups::bundle::{self, Item, Items};
+use crate::groups::exchange::Exchange;
+use crate::groups::link::{Consequence, Signal, Trust};
+use crate::groups::mailbox::{Mailbox, Notices};
+use crate::host::storage::AnyStorage;
+use crate::panics::{lock, message};
+use crate::replica::notes::Notes;
+use crate::status::{RUNTIME_GONE, SHUT_DOWN};
+
+/// The most arrivals in one turn.
+const ARRIVALS_MAX: usize = 256;
+/// So many groups are woken at once for a notice, and the next ones a step later. When a host dies, thousands wake; those with work must
+/// not queue behind them.
+const WOKEN_MAX: usize = 32;
+const STEP: Duration = Duration::from_millis(1);
+/// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
+const UNUSED_TIMEOUTS: u32 = 10;
+
+/// What the task and the handles of a host have in common.
+pub(super) struct Common {
+    pub(super) exchange: Arc<Exchange>,
+    /// `None` once it is closed.
+    pub(super) storage: Mutex<Option<AnyStorage>>,
+    notes: Mutex<Notes>,
+    /// All handles are gone.
+    pub(super) is_abandoned: AtomicBool,
+}
+
+impl Common {
+    pub(super) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
+        Self {
+            exchange,
+            storage: Mutex::new(Some(storage)),
+            notes: Mutex::default(),
+            is_abandoned: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn note(&self, note: &str) {
+        let mut notes = lock(&self.notes);
+        notes.now = self.exchange.clock.now();
+        notes.note(self.exchange.settings.node, note);
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        lock(&self.notes).texts().to_vec()
+    }
+
+    /// Ready when the host has no more to do. Has the task woken by mail, and by whatever may end the host.
+    fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
+        let exchange = &self.exchange;
+        lock(&exchange.peers).waker.get_or_insert_with(|| cx.waker().clone());
+        let is_stopped = exchange.stopped.get().is_some();
+        if !is_stopped && !self.is_abandoned.load(Ordering::Acquire) {
+            return Poll::Pending; // nearly always
+        }
+        let is_used =
+            lock(&exchange.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_of_a_replica());
+        if is_used {
+            return Poll::Pending;
+        }
+        self.stop(SHUT_DOWN);
+        Poll::Ready(())
+    }
+
+    /// No group starts any more, and the task stops those that run.
+    pub(super) fn stop(&self, cause: &str) {
+        // Under this lock, so that a group that starts meanwhile is either refused or stopped.
+        let mailboxes = lock(&self.exchange.mailboxes);
+        let is_first = self.exchange.stopped.set(cause.into()).is_ok();
+        drop(mailboxes);
+        if is_first && cause != SHUT_DOWN && cause != RUNTIME_GONE {
+            tracing::error!("the host stops: {cause}");
+        }
+        self.exchange.wake_task();
+    }
+}
+
+type Mailboxes = BTreeMap<GroupId, Arc<Mailbox>>;
+
+pub(super) struct Task {
+    common: Arc<Common>,
+    timer: DriverTimer,
+    pulse_at: Time,
+    /// The groups that are yet to be woken for a notice, and when the next ones are.
+    sleepers: VecDeque<GroupId>,
+    wake_at: Time,
+    /// The last turn has left the outboxes to fill.
+    has_waited: bool,
+    has_stopped_all: bool,
+    /// Buffers.
+    arrivals: Vec<Arrival>,
+    consequences: Vec<Consequence>,
+    _running: watch::Sender<()>,
+}
+
+impl Task {
+    pub(super) fn new(common: Arc<Common>, running: watch::Sender<()>) -> Self {
+        Self {
+            timer: DriverTimer::new(common.exchange.clock.timer()),
+            common,
+            pulse_at: Time::ZERO,
+            sleepers: VecDeque::new(),
+            wake_at: Time::ZERO,
+            has_waited: false,
+            has_stopped_all: false,
+            arrivals: Vec::new(),
+            consequences: Vec::new(),
+            _running: running,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (common, exchange) = (self.common.clone(), self.common.exchange.clone());
+        if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
+            common.stop(&format!(
+                "a part of its host panicked (storage, transport or clock): {}",
+                message(&*panic)
+            ));
+            self.stop_all();
+            lock(&exchange.mailboxes).values().for_each(|mailbox| mailbox.wake());
+            poll_fn(|cx| common.poll_end(cx)).await;
+        }
+        // Closing a log waits for a sync.
+        let (closed, closing) = oneshot::channel::<()>();
+        let parts = (lock(&exchange.transport).take(), lock(&common.storage).take());
+        exchange.pools.machines.run(move || drop((parts, closed)));
+        let _ = closing.await;
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let common = self.common.clone();
+        let exchange = &*common.exchange;
+        self.timer.wakes(cx.waker());
+        if common.poll_end(cx).is_ready() {
+            // The last words of the groups.
+            self.flush(false);
+            return Poll::Ready(());
+        }
+        exchange.with_transport(|transport| {
+            while self.arrivals.len() < ARRIVALS_MAX
+                && let Poll::Ready(arrival) = transport.poll_arrival(cx)
+            {
+                self.arrivals.push(arrival);
+            }
+        });
+        let mut is_busy = self.arrivals.len() == ARRIVALS_MAX;
+        let now = exchange.clock.now();
+        self.sort(now);
+        if now >= self.pulse_at {
+            self.pulse(now, is_busy);
+        }
+        if exchange.stopped.get().is_some() {
+            self.stop_all();
+        }
+        // Groups that were woken together send together, if this task lets them run first.
+        let (is_blocked, waits) = self.flush(!self.has_waited && exchange.counts.awake() > 1);
+        self.has_waited = waits;
+        if !waits {
+            self.drive_storage(cx);
+        }
+        self.wake_sleepers(now);
+        let next_step = if is_blocked || !self.sleepers.is_empty() {
+            self.wake_at.max(now + STEP / 2)
+        } else {
+            Time::MAX
+        };
+        is_busy |= self.timer.poll(self.pulse_at.min(next_step));
+        if is_busy || waits {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// Puts what has arrived into the mailboxes.
+    fn sort(&mut self, now: Time) {
+        if self.arrivals.is_empty() {
+            return;
+        }
+        let (common, mut arrivals) = (self.common.clone(), std::mem::take(&mut self.arrivals));
+        let (mailboxes, bytes) = (lock(&common.exchange.mailboxes), &common.exchange.counts.mail_bytes);
+        let first = mailboxes.get(&GroupId::ZERO);
+        for arrival in arrivals.drain(..) {
+            match &arrival {
+                Arrival::Frame { from, frame } if bundle::is_bundle(frame) => {
+                    self.unbundle(now, *from, frame.clone(), &mailboxes);
+                    continue;
+                }
+                Arrival::Frame { from, .. } if !self.answers(*from) => {
+                    first.iter().for_each(|first| first.leave(Notices::WAKE));
+                }
+                Arrival::Connected(peer) | Arrival::Unreachable(peer) => {
+                    self.tell_of_connection(*peer, &arrival, &mailboxes);
+                }
+                Arrival::Refused { reason, .. } => common.note(reason),
+                _ => {}
+            }
+            first.into_iter().for_each(|first| first.deliver(arrival.clone(), bytes));
+        }
+        self.arrivals = arrivals;
+    }
+
+    /// Whether this peer answers pulses. A member on a host that does not gets heartbeats for as long as it sends anything.
+    fn answers(&self, peer: NodeId) -> bool {
+        lock(&self.common.exchange.peers).link(peer).is_some_and(|link| link.answered_at.is_some())
+    }
+
+    /// Tells the groups other than 0 that a peer is unreachable, or connected. If it pulses, they learn the latter once it vouches.
+    fn tell_of_connection(&self, node: NodeId, arrival: &Arrival, mailboxes: &Mailboxes) {
+        let exchange = &self.common.exchange;
+        let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, Arrival::Unreachable(_)));
+        let pulses = exchange.settings.rest_after.is_some();
+        if peers.link(node).is_none() {
+            return;
+        }
+        let peer = peers.to(node);
+        peer.outbox.is_unreachable = is_lost;
+        if pulses && !is_lost {
+            peer.outbox.signal(&peer.link.pulse());
+        }
+        let is_in_step = peer.link.trust == Trust::Vouched;
+        drop(peers);
+        if is_lost || !pulses || is_in_step {
+            self.tell_others(arrival, mailboxes);
+        }
+    }
+
+    fn tell_others(&self, arrival: &Arrival, mailboxes: &Mailboxes) {
+        let bytes = &self.common.exchange.counts.mail_bytes;
+        mailboxes.range(GroupId(1)..).for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
+    }
+
+    fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
+        let common = self.common.clone();
+        let (exchange, answers) = (&common.exchange, self.answers(from));
+        for item in Items::of(bundle) {
+            match item {
+                // Frames for a group that does not run here are lost, which engines are safe under.
+                Ok(Item::Frame(group, frame)) => {
+                    let Some(mailbox) = mailboxes.get(&group) else { continue };
+                    if !answers && !mutated("host/rests-towards-anybody") {
+                        mailbox.leave(Notices::WAKE);
+                    }
+                    mailbox.deliver(Arrival::Frame { from, frame }, &exchange.counts.mail_bytes);
+                }
+                Ok(Item::Signal(signal)) if exchange.settings.rest_after.is_some() => {
+                    self.hear(now, from, signal, mailboxes);
+                }
+                Ok(Item::Signal(_)) => {}
+                Err(error) => common.note(&format!("node {from} sent an invalid frame: {error}")),
+            }
+        }
+    }
+
+    fn hear(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
+        let mut peers = lock(&self.common.exchange.peers);
+        match peers.by_node.get_mut(&from) {
+            Some(peer) => peer.link.hear(now, signal, &mut self.consequences),
+            None => peers.to(from).link.hear(now, signal, &mut self.consequences),
+        }
+        drop(peers);
+        self.draw_consequences(from, mailboxes);
+    }
+
+    fn draw_consequences(&mut self, peer: NodeId, mailboxes: &Mailboxes) {
+        let mut consequences = std::mem::take(&mut self.consequences);
+        for consequence in consequences.drain(..) {
+            match consequence {
+                Consequence::Send(signal) => lock(&self.common.exchange.peers).signal(peer, &signal),
+                Consequence::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
+                Consequence::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
+                Consequence::Unlisted(group, vouched_at) => {
+                    mailboxes
+                        .get(&group)
+                        .into_iter()
+                        .for_each(|mailbox| mailbox.set_unlisted(peer, vouched_at));
+                    self.notify(group, Notices::CHECK, mailboxes);
+                }
+                Consequence::Vouches => {
+                    tracing::info!("the host of node {peer} pulses");
+                    self.tell_others(&Arrival::Connected(peer), mailboxes);
+                }
+                Consequence::Silent => tracing::info!(
+                    "the host of node {peer} is silent: the groups that it leads elect other leaders"
+                ),
+            }
+        }
+        consequences.shrink_to(ARRIVALS_MAX);
+        self.consequences = consequences;
+    }
+
+    /// Leaves a notice for a group, which is woken in its turn.
+    fn notify(&mut self, group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
+        if let Some(mailbox) = mailboxes.get(&group) {
+            mailbox.leave(notices);
+            if mailbox.queue_for_waking() {
+                self.sleepers.push_back(group);
+            }
+        }
+    }
+
+    fn wake_sleepers(&mut self, now: Time) {
+        if self.sleepers.is_empty() || now < self.wake_at {
+            return;
+        }
+        self.wake_at = now + STEP;
+        let mailboxes = lock(&self.common.exchange.mailboxes);
+        let next = self.sleepers.drain(..WOKEN_MAX.min(self.sleepers.len()));
+        next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_in_turn());
+    }
+
+    /// Sends each peer a pulse, and notices which are silent; but not while their pulses may be among arrivals that wait.
+    fn pulse(&mut self, now: Time, has_backlog: bool) {
+        let common = self.common.clone();
+        let (exchange, timing) = (&common.exchange, common.exchange.settings.timing);
+        self.pulse_at = now + timing.heartbeat;
+        exchange.pools.machines.relieve();
+        let mailboxes = lock(&exchange.mailboxes);
+        let nodes: Vec<NodeId> = lock(&exchange.peers).by_node.keys().copied().collect();
+        for node in nodes {
+            let mut peers = lock(&exchange.peers);
+            peers.has_mail = true;
+            let Some(peer) = peers.by_node.get_mut(&node) else { continue };
+            if exchange.settings.rest_after.is_some() {
+                if !has_backlog {
+                    peer.link.pass(now, timing.election_timeout_min, &mut self.consequences);
+                }
+                peer.outbox.signal(&peer.link.pulse());
+            }
+            if std::mem::take(&mut peer.is_used) || !peer.link.is_empty() {
+                peer.unused_since = peer.unused_since.map(|_| now);
+            }
+            if peer
+                .unused_since
+                .is_some_and(|since| now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS)
+            {
+                peers.by_node.remove(&node);
+                exchange.with_transport(|transport| transport.forget(node));
+            }
+            drop(peers);
+            self.draw_consequences(node, &mailboxes);
+        }
+    }
+
+    /// Hands the bundles to the transport, unless they `may_wait` for a turn. Returns whether it refused some for now, and whether they wait.
+    fn flush(&self, may_wait: bool) -> (bool, bool) {
+        let exchange = &self.common.exchange;
+        let mut peers = lock(&exchange.peers);
+        if !peers.has_mail || may_wait {
+            return (false, peers.has_mail);
+        }
+        let is_blocked = exchange.with_transport(|transport| {
+            let peers = peers.by_node.iter_mut();
+            peers.fold(false, |any, (node, peer)| {
+                peer.outbox.flush(|lane, bundle| transport.send(*node, lane, bundle)) || any
+            })
+        });
+        peers.has_mail = is_blocked == Some(true);
+        (peers.has_mail, false)
+    }
+
+    fn drive_storage(&mut self, cx: &mut Context<'_>) {
+        let (common, mut overdue) = (self.common.clone(), Vec::new());
+        let worked = lock(&common.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
+        if let Some(Err(error)) = worked.filter(|_| common.exchange.stopped.get().is_none()) {
+            common.stop(&format!("the log could not be written: {error}"));
+            self.stop_all();
+        }
+        if !overdue.is_empty() {
+            let mailboxes = lock(&common.exchange.mailboxes);
+            overdue.into_iter().for_each(|group| self.notify(group, Notices::COMPACT, &mailboxes));
+        }
+    }
+
+    fn stop_all(&mut self) {
+        if !std::mem::replace(&mut self.has_stopped_all, true) {
+            let common = self.common.clone();
+            let mailboxes = lock(&common.exchange.mailboxes);
+            mailboxes.keys().for_each(|group| self.notify(*group, Notices::STOP, &mailboxes));
+        }
+    }
+}
+
+impl Drop for Task {
+    /// Also if its runtime is gone: a handle that is kept must not keep the folder locked.
+    fn drop(&mut self) {
+        let exchange = &self.common.exchange;
+        self.common.stop(RUNTIME_GONE);
+        let parts = (lock(&exchange.transport).take(), lock(&self.common.storage).take());
+        drop(parts);
+        exchange.pools.machines.close();
+        exchange.pools.snapshots.close();
+    }
+}

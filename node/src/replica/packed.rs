@@ -1,0 +1,121 @@
+//! [`PackedReplica`]: what is left of a replica that rests, without its buffers, queues and cache.
+//!
+//! Every field is named when a part is taken apart, so the compiler asks what becomes of a new one.
+
+use std::sync::Arc;
+
+use consensus_api::{Effects, Engine, Generation, Identity, Index, Time, WriteSeq};
+
+use crate::options::Options;
+use crate::replica::apply::PackedApply;
+use crate::replica::context::Context;
+use crate::replica::log::LogState;
+use crate::replica::members::PackedMembers;
+use crate::replica::notes::Notes;
+use crate::replica::outputs::Outputs;
+use crate::replica::requests::PackedRequests;
+use crate::replica::rest::Activity;
+use crate::replica::snapshot_transfer::SnapshotTransfers;
+use crate::replica::{Buffers, Replica};
+
+pub(crate) struct PackedReplica<E> {
+    engine: E,
+    identity: Identity,
+    options: Arc<Options>,
+    is_hosted: bool,
+    led: Option<Generation>,
+    notes: Option<Box<Notes>>,
+    written: WriteSeq,
+    commit: Index,
+    compacted: Index,
+    apply: PackedApply,
+    requests: PackedRequests,
+    members: PackedMembers,
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Whether it rests, and the driver has carried out all its outputs.
+    pub(crate) fn may_pack(&mut self) -> bool {
+        self.cx.activity == Activity::Resting
+            && self.may_rest()
+            && self.effects.is_empty()
+            && self.outputs().is_empty()
+    }
+
+    pub(crate) fn pack(mut self) -> PackedReplica<E> {
+        assert!(self.may_pack(), "only a replica with nothing under way is packed");
+        let Self {
+            cx,
+            engine,
+            effects,
+            log,
+            apply,
+            requests,
+            members,
+            transfers: _,
+            defers_commit_notice: _,
+            stopped: _,
+            buffers: _,
+            out: _,
+        } = self;
+        let Context { identity, options, is_hosted, led, notes, .. } = cx;
+        PackedReplica {
+            engine,
+            identity,
+            options,
+            is_hosted,
+            led,
+            notes: (notes.count > 0).then(|| Box::new(notes)),
+            written: effects.newest_write(),
+            commit: log.commit,
+            compacted: log.compacted,
+            apply: apply.pack(),
+            requests: requests.pack(),
+            members: members.pack(),
+        }
+    }
+}
+
+impl<E: Engine> PackedReplica<E> {
+    pub(crate) const fn engine(&self) -> &E {
+        &self.engine
+    }
+
+    /// The replica as it was. It still rests.
+    pub(crate) fn unpack<P, R>(self, now: Time) -> Replica<E, P, R> {
+        let Self {
+            engine,
+            identity,
+            options,
+            is_hosted,
+            led,
+            notes,
+            written,
+            commit,
+            compacted,
+            apply,
+            requests,
+            members,
+        } = self;
+        Replica {
+            effects: Effects::after(written),
+            log: LogState::new(&options, (commit, compacted), written),
+            apply: apply.unpack(&options),
+            requests: requests.unpack(&identity, &options),
+            transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
+            members: members.unpack(&options),
+            defers_commit_notice: false,
+            stopped: None,
+            buffers: Buffers::default(),
+            out: Outputs::default(),
+            cx: Context {
+                activity: Activity::Resting,
+                is_hosted,
+                led,
+                notes: notes.map(|notes| *notes).unwrap_or_default(),
+                ..Context::new(identity, options, (E::CAPABILITIES, engine.standing()), now)
+            },
+            engine,
+        }
+    }
+}

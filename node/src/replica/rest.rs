@@ -1,0 +1,112 @@
+//! What a host needs of a replica in order to let it rest. The host decides when: see `groups/tenancy.rs`.
+
+use bytes::Bytes;
+use consensus_api::{Engine, Event, Frame, NodeId, Time};
+
+use crate::message::attachment::Attachment;
+use crate::message::peer_message::PeerMessage;
+use crate::replica::Replica;
+
+/// What a replica does without being asked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Activity {
+    /// Everything.
+    Awake,
+    /// It has just restarted, and its group may be resting. So it asks no member for clocks, versions or addresses yet.
+    Listening,
+    /// Nothing: its engine gets no ticks either.
+    Resting,
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    pub(crate) const fn activity(&self) -> Activity {
+        self.cx.activity
+    }
+
+    pub(crate) const fn set_activity(&mut self, activity: Activity) {
+        self.cx.activity = activity;
+    }
+
+    /// This replica is one of many on its host, in a group other than 0.
+    pub(crate) const fn set_hosted(&mut self) {
+        self.cx.is_hosted = true;
+    }
+
+    pub(crate) const fn is_hosted(&self) -> bool {
+        self.cx.is_hosted
+    }
+
+    pub(crate) const fn is_bootstrapping(&self) -> bool {
+        self.members.bootstrap.is_some()
+    }
+
+    /// Whether the state machine has all that is committed, and no snapshot is due or being taken.
+    pub(crate) fn has_applied_all(&self) -> bool {
+        self.apply.queue.is_idle()
+            && self.apply.queue.applied() == self.log.commit
+            && self.apply.waiters.is_empty()
+    }
+
+    /// Whether the members have yet to find out if they can agree on a later version.
+    pub(crate) fn seeks_agreement(&self) -> bool {
+        self.members.versions.is_undecided(self.engine.membership())
+    }
+
+    /// Whether nothing is under way, and nothing would be without a request.
+    pub(crate) fn may_rest(&self) -> bool {
+        self.is_quiet()
+            && self.requests.is_idle()
+            && self.has_applied_all()
+            && self.engine.may_rest()
+            && self.stopped.is_none()
+            && self.transfers.are_none()
+            && self.log.blocks.is_idle()
+            && !self.log.disk_space.is_full()
+            && self.members.is_settled()
+            && !self.seeks_agreement()
+    }
+
+    /// The host of this member was alive at that time. See [`Engine::hear_pulse`].
+    pub(crate) fn hear_pulse(&mut self, member: NodeId, at: Time) {
+        self.engine.hear_pulse(member, at);
+    }
+
+    /// The head of a frame with this leader's heartbeat for that member.
+    pub(crate) fn heartbeat(&self, to: NodeId) -> Option<Bytes> {
+        let message = PeerMessage::Engine(self.engine.heartbeat(to)?);
+        let frame = message.seal(self.cx.identity.store, Attachment::default(), &mut bytes::BytesMut::new());
+        Some(Bytes::copy_from_slice(&frame.head))
+    }
+
+    /// Takes the last heartbeat of a resting leader, like any late frame. The answer is dropped, because it would wake the leader.
+    pub(crate) fn take_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
+        self.cx.now = now;
+        let sent = self.cx.frames.len();
+        self.frame(from, Frame { head, body: Bytes::new() });
+        self.cx.frames.truncate(sent);
+    }
+
+    /// Tells members apart whose programs differ in what they can read.
+    pub(crate) const fn program(&self) -> u32 {
+        self.members.versions.forms.own_digest() ^ self.members.versions.own.machine
+    }
+
+    /// All members can be reached: if there is no leader, this one need not wait for a whole timeout.
+    pub(crate) fn hasten_election(&mut self, now: Time) {
+        self.cx.now = now;
+        let me = self.cx.identity.node;
+        let other = self.engine.membership().members().find(|member| *member != me);
+        other.into_iter().for_each(|other| self.step(Event::Connected(other)));
+    }
+
+    /// Keeps no more than this replica's part of its host's budgets.
+    pub(crate) fn limit_memory(&mut self, cache_bytes: usize, apply_bytes: usize) {
+        self.log.cache.set_bytes_max(cache_bytes.min(self.cx.options.cache_bytes_max));
+        self.apply.queue.set_bytes_max(apply_bytes.clamp(1, self.cx.options.apply_bytes_max));
+    }
+
+    /// The log that it shares needs the room of its entries: it takes a snapshot, and keeps only what lagging members need.
+    pub(crate) const fn compact(&mut self) {
+        self.apply.queue.want_compaction();
+    }
+}

@@ -1,0 +1,61 @@
+//! Rest: while a group has nothing to do, the pulses of its hosts stand in for heartbeats.
+//!
+//! They only renew contact, which delays elections and check-quorum. Leases are still granted and proven by heartbeats alone.
+
+use consensus_api::{NodeId, Time, UnhashedTime};
+
+use super::peer::Peer;
+use super::{Body, Message, MultiPaxos, State};
+
+impl MultiPaxos {
+    /// Whether heartbeats would carry nothing, and change nothing but contact.
+    pub(super) fn is_idle(&self) -> bool {
+        let is_settled = self.configurations.takes_effect_at().is_none() && !self.supplies.are_wanted();
+        match &self.state {
+            State::Following(following) => {
+                is_settled && following.serving() && following.announced <= self.commit
+            }
+            State::Proposing(leading) => {
+                // A member that does not answer keeps no group awake.
+                let needs_nothing = |peer: &Peer| {
+                    peer.leaving.is_none()
+                        && (peer.commit >= self.commit || self.timers.is_long_ago(peer.contact.0))
+                };
+                is_settled
+                    && leading.barrier().is_some()
+                    && leading.next == self.commit.next()
+                    && leading.queue.is_empty()
+                    && leading.membership.is_none()
+                    && leading.reads.is_empty()
+                    && !self.change.is_under_way()
+                    && !self.handover.is_under_way()
+                    && leading.peers.iter().all(needs_nothing)
+            }
+            State::PreElection(_) => false,
+        }
+    }
+
+    pub(super) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
+        let State::Proposing(leading) = &self.state else { return None };
+        leading.barrier().and(leading.peer(member))?;
+        Some(Message {
+            ballot: leading.ballot,
+            body: Body::Heartbeat(leading.info(self.commit, self.acceptor.sizes())),
+        })
+    }
+
+    pub(super) fn on_pulse(&mut self, member: NodeId, at: Time) {
+        self.timers.now = self.timers.now.max(at);
+        match &mut self.state {
+            State::Following(following) if following.heard && self.acceptor.promised().node == member => {
+                self.timers.hear_pulse(at, (self.node, member), self.configurations.in_force());
+            }
+            State::Proposing(leading) => {
+                if let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == member) {
+                    peer.contact = UnhashedTime(peer.contact.0.max(at));
+                }
+            }
+            _ => {}
+        }
+    }
+}

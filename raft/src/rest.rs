@@ -1,0 +1,61 @@
+//! Rest: while a group has nothing to do, the pulses of its hosts stand in for heartbeats.
+//!
+//! They only renew contact, which delays elections and check-quorum. A lease still rests on answered heartbeats alone.
+
+use consensus_api::mutation::mutated;
+use consensus_api::{NodeId, Time, UnhashedTime};
+
+use crate::Message;
+use crate::progress::Peer;
+use crate::raft::{Raft, State};
+use crate::replication::heartbeat_message;
+
+impl Raft {
+    /// Whether heartbeats would carry nothing, and change nothing but contact.
+    pub(crate) fn is_idle(&self) -> bool {
+        let last = self.log.last();
+        let is_settled = self.commit == last && self.log.durable() == last && !self.membership.is_joint();
+        match &self.state {
+            State::Follower { following } => *following && is_settled,
+            State::Leader(leading) => {
+                // A member that does not answer keeps no group awake.
+                let needs_nothing = |peer: &Peer| {
+                    peer.leaving.is_none()
+                        && (peer.matched == last || self.timers.is_long_ago(peer.contact.0))
+                };
+                is_settled
+                    && leading.reads.is_empty()
+                    && !self.change.is_under_way()
+                    && !self.handover.is_under_way()
+                    && leading.peers.iter().all(needs_nothing)
+            }
+            State::PreCandidate(_) | State::Candidate(_) => false,
+        }
+    }
+
+    pub(crate) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
+        let State::Leader(leading) = &self.state else { return None };
+        let peer = leading.peer(member)?;
+        Some(heartbeat_message(self.term, &self.log, self.commit, peer, leading.reads.newest()))
+    }
+
+    pub(crate) fn on_pulse(&mut self, member: NodeId, at: Time) {
+        self.timers.now = self.timers.now.max(at);
+        match &mut self.state {
+            State::Follower { following: true } if self.leader == Some(member) => {
+                self.timers.hear_pulse(at, (self.node, member), &self.membership);
+            }
+            State::Leader(leading) => {
+                if mutated("raft/lease-from-a-pulse") {
+                    leading.reads.begin_round(at, self.timers.timing.election_timeout_min);
+                    let round = leading.reads.newest();
+                    leading.peer_mut(member).into_iter().for_each(|peer| peer.round = round);
+                }
+                if let Some(peer) = leading.peer_mut(member) {
+                    peer.contact = UnhashedTime(peer.contact.0.max(at));
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` has them in a simulator, under faults.
+
+use std::path::Path;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use quorate::{
+    ApplyOn, Engine, Error, FileLog, FileLogs, GroupId, Host, HostConfig, LocalNetwork, MemoryLog,
+    MemoryLogs, Node, NodeConfig, ReadLevel, StartError, Tcp,
+};
+use tests::sum::Sum;
+use tests::wait_while;
+
+const IDS: [u64; 3] = [1, 2, 3];
+
+fn quick() -> NodeConfig {
+    NodeConfig::default().heartbeat(Duration::from_millis(20))
+}
+
+fn local_host<E: Engine>(network: &LocalNetwork, id: u64, config: HostConfig) -> Host<E> {
+    let host = Host::builder("shop", id).storage(MemoryLogs::new()).transport(network.transport(id));
+    host.engine::<E>().config(config).group_config(quick()).start().unwrap()
+}
+
+fn local_hosts<E: Engine>() -> [Host<E>; 3] {
+    let network = LocalNetwork::new();
+    IDS.map(|id| local_host(&network, id, HostConfig::default()))
+}
+
+async fn real_hosts<E: Engine>(folder: &Path) -> Vec<Host<E>> {
+    let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
+    let peers: Vec<_> =
+        IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
+    let host = |(id, listener): (u64, quorate::TcpListener)| {
+        let logs = FileLogs::open(folder.join(id.to_string())).unwrap();
+        let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
+        host.engine::<E>().group_config(quick()).start().unwrap()
+    };
+    IDS.into_iter().zip(listeners).map(host).collect()
+}
+
+fn group<E: Engine>(hosts: &[Host<E>], group: u32) -> Vec<Node<Sum>> {
+    hosts.iter().map(|host| host.group(group, IDS, Sum(0)).start().unwrap()).collect()
+}
+
+/// The sum, however long the group takes to be led on a loaded machine.
+async fn sum(node: &Node<Sum>) -> u64 {
+    loop {
+        if let Ok(sum) = node.read(|sum| sum.0).await {
+            return sum;
+        }
+    }
+}
+
+async fn add(node: &Node<Sum>, add: u64) -> u64 {
+    sum(node).await;
+    node.propose(add).await.unwrap()
+}
+
+pub(crate) async fn groups_on_one_port_and_one_log_keep_apart_and_outlast_a_restart<E: Engine>() {
+    let folder = tempfile::tempdir().unwrap();
+    for life in 1..=2 {
+        let hosts = real_hosts::<E>(folder.path()).await;
+        assert!(hosts[0].groups().into_iter().eq((0..12).map(GroupId).filter(|_| life == 2)));
+        let groups: Vec<_> = (0..12).map(|number| group(&hosts, number)).collect();
+        let visits = (0..).zip(&groups).map(async |(number, members)| {
+            assert_eq!(members[0].group(), GroupId(number as u32));
+            assert_eq!(add(&members[number % 3], number as u64).await, life * number as u64);
+            assert_eq!(sum(&members[(number + 1) % 3]).await, life * number as u64);
+            if number % 2 == 0 {
+                members[number % 3].take_snapshot().await.unwrap();
+            }
+        });
+        join_all(visits).await;
+        assert_eq!(hosts[0].status().groups, 12);
+        join_all(hosts.iter().map(Host::shutdown)).await;
+        assert!(groups.iter().flatten().all(|node| node.status().stopped.is_some()));
+    }
+}
+
+pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
+    let hosts = local_hosts::<E>();
+    let groups: Vec<_> = (1..=6).map(|number| group(&hosts, number)).collect();
+    for round in 0..3 {
+        wait_while(|| hosts.iter().any(|host| host.status().resting < 6)).await;
+        for (number, members) in (1..).zip(&groups) {
+            let stale = ReadLevel::AtLeast(members[round].status().applied);
+            assert_eq!(members[round].read_at(stale, |sum| sum.0).await, Ok(round as u64 * number));
+            assert_eq!(members[round].propose(number).await, Ok((round as u64 + 1) * number));
+        }
+    }
+    wait_while(|| hosts.iter().map(|host| host.status().leading).sum::<usize>() != 6).await;
+    wait_while(|| hosts.iter().any(|host| host.resting(3) != Some(groups[2][0].status().generation))).await;
+}
+
+pub(crate) async fn a_group_starts_once_and_again_after_it_has_stopped_or_was_removed<E: Engine>() {
+    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
+    let start = || host.group(7, [1], Sum(0)).start();
+    let node = start().unwrap();
+    assert_eq!(add(&node, 5).await, 5);
+    assert!(matches!(start(), Err(StartError::Group { group: GroupId(7), .. })));
+    node.shutdown().await;
+    let node = start().unwrap();
+    assert_eq!(sum(&node).await, 5);
+    let store = node.status().membership.store(1.into());
+    host.remove(7).await.unwrap();
+    assert!(node.status().stopped.is_some() && host.groups().is_empty());
+    let node = start().unwrap();
+    assert_eq!(add(&node, 1).await, 1);
+    wait_while(|| node.status().membership.store(1.into()).is_none()).await;
+    assert_ne!(node.status().membership.store(1.into()), store);
+    drop(node);
+    wait_while(|| host.status().groups > 0).await;
+}
+
+pub(crate) async fn a_node_without_a_host_is_a_member_of_group_0<E: Engine>() {
+    let network = LocalNetwork::new();
+    let hosts = [1, 2].map(|id| local_host::<E>(&network, id, HostConfig::default()));
+    let alone =
+        Node::builder("shop", 3, IDS, Sum(0)).storage(MemoryLog::new()).transport(network.transport(3));
+    let alone = alone.engine::<E>().config(quick()).start().unwrap();
+    let (first, others) =
+        (group(&hosts, 0), hosts.each_ref().map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap()));
+    assert_eq!((add(&alone, 2).await, add(&others[0], 3).await), (2, 3));
+    wait_while(|| E::CAPABILITIES.leader && hosts.iter().any(|host| host.resting(1).is_none())).await;
+    assert_eq!(hosts.each_ref().map(|host| host.resting(0)), [None; 2]);
+    assert_eq!(sum(&first[1]).await, 2);
+    assert!(!alone.status().notes.iter().any(|note| note.contains("invalid frame")));
+}
+
+/// Has the state machine wait until the sender is dropped. Returns once it does.
+async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
+    let (hangs, hung) = tokio::sync::oneshot::channel();
+    sum(node).await;
+    drop(node.read(move |_| (hangs.send(()), until.lock().unwrap().recv())));
+    hung.await.unwrap();
+}
+
+pub(crate) async fn a_state_machine_that_hangs_stops_no_other_group<E: Engine>() {
+    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().threads(1));
+    let start = |number| {
+        host.group(number, [1], Sum(0)).config(quick().apply_on(Some(ApplyOn::Thread))).start().unwrap()
+    };
+    let ([a, b, c], (release, until)) = ([1, 2, 3].map(start), channel());
+    let until = Arc::new(Mutex::new(until));
+    hang(&a, until.clone()).await;
+    hang(&b, until).await;
+    assert_eq!(add(&c, 4).await, 4);
+    drop(release);
+    assert_eq!(add(&a, 1).await, 1);
+}
+
+pub(crate) async fn requests_of_all_groups_share_the_budget_of_their_host<E: Engine>() {
+    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().request_bytes_max(1 << 10));
+    let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
+    join_all(groups.iter().map(sum)).await;
+    // Each takes 128 bytes and more.
+    let taken: Vec<_> = (0..7).map(|_| groups[0].try_propose(1)).collect();
+    assert!(matches!(groups[1].try_propose(1).await, Err(Error::Busy { .. })));
+    let waiting = (0..200).map(|number| groups[1 + number % 3].propose(1));
+    try_join_all(waiting.collect::<Vec<_>>()).await.unwrap();
+    try_join_all(taken).await.unwrap();
+    assert_eq!(join_all(groups.iter().map(sum)).await, [7, 67, 67, 66]);
+    // A group that ends leaves nothing taken.
+    let refused: Vec<_> = (0..20).map(|_| groups[0].propose(1)).collect();
+    groups[0].fail("it is told to".to_owned());
+    join_all(refused).await;
+    groups[0].shutdown().await;
+    try_join_all((0..7).map(|_| groups[1].try_propose(1)).collect::<Vec<_>>()).await.unwrap();
+}
+
+pub(crate) async fn a_host_refuses_with_the_remedy<E: Engine>() {
+    let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
+    let refusal = |group: Result<Node<Sum>, StartError>| group.unwrap_err().to_string();
+    assert!(refusal(host.group(1, [2, 3], Sum(0)).start()).contains("not among the members"));
+    assert!(
+        refusal(host.group(1, [1], Sum(0)).config(NodeConfig::default()).start()).contains("`group_config`")
+    );
+    assert_eq!(host.groups(), [], "a start that is refused leaves no log");
+    let _channel = host.channel(9).unwrap();
+    assert!(refusal(host.group(9, [1], Sum(0)).start()).contains("group 9 is in use"));
+    assert!(matches!(host.remove(9).await, Err(Error::Refused { .. })));
+    assert!(matches!(host.remove(0).await, Err(Error::Refused { .. })) && host.channel(0).is_err());
+    host.shutdown().await;
+    assert!(refusal(host.group(1, [1], Sum(0)).start()).contains("its host has stopped"));
+}
+
+pub(crate) async fn a_host_ends_with_its_groups_and_frees_its_folder<E: Engine>() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = Host::builder("shop", 1).storage(FileLogs::open(folder.path()).unwrap()).engine::<E>();
+    let host = host.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let node = host.group(0, [1], Sum(0)).start().unwrap();
+    drop(host);
+    assert_eq!(add(&node, 3).await, 3, "the group keeps its host");
+    drop(node);
+    wait_while(|| FileLog::open(folder.path()).is_err()).await;
+    let alone = Node::builder("shop", 1, [1], Sum(0)).storage(FileLog::open(folder.path()).unwrap());
+    let alone = alone.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
+    assert_eq!(sum(&alone).await, 3, "a folder with only group 0 goes back");
+}
