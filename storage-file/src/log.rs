@@ -231,7 +231,12 @@ impl LogStorage for FileLog {
     }
 
     fn room(&self) -> Room {
-        self.resources.shared.room()
+        let room = self.resources.shared.room();
+        if room != Room::Ample {
+            // The writer may have fallen asleep before the disk was found full, and no batch comes while requests are refused.
+            self.queue.wake_for_deadline();
+        }
+        room
     }
 
     fn reader(&self) -> FileReader {

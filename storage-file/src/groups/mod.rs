@@ -187,9 +187,7 @@ impl GroupStorage for FileLogs {
                 }
             }
         }
-        if self.shared.set_room(writer.room()) {
-            // Groups write nothing while the disk is full, so the writer must look for room by itself.
-            self.shared.log.queue.wake_for_deadline();
+        if self.shared.set_room(self.shared.log.room()) {
             self.wake_all();
         }
         writer.take_overdue(overdue);

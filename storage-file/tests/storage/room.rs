@@ -1,7 +1,9 @@
 //! The disk space that the log reserves for its next segments: when the disk is full, other writes get it.
 
 use std::io::ErrorKind;
+use std::sync::{Mutex, mpsc};
 use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use consensus_api::{Batch, LogStorage, Room, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
@@ -153,4 +155,32 @@ fn a_file_whose_keeping_was_cut_short_is_given_back_at_the_next_compaction() {
     full.compact(50);
     let kept = full.kept();
     assert!(kept.len() == 4 && !kept.contains(&cut_short[0]), "{cut_short:?} {kept:?}");
+}
+
+/// Nothing is submitted while requests are refused, so no batch wakes the log's thread.
+#[test]
+fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
+    let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
+    let (hold, held) = mpsc::channel::<()>();
+    let held = Mutex::new(held);
+    plan.listen(move |_, name| {
+        if name == "0000000000000003.new" {
+            let _ = held.lock().unwrap().recv();
+        }
+    });
+    let (log, _) = open_faulty(&disk, &plan, THREADED).unwrap();
+    // The log's thread marks the end and falls asleep. If it is slower, the test proves less.
+    std::thread::sleep(Duration::from_millis(200));
+    let begun = Instant::now();
+    let wait_for = |is_ample: bool| {
+        while (log.room() == Room::Ample) != is_ample {
+            assert!(begun.elapsed() < Duration::from_secs(60), "room stays {:?}", log.room());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    plan.set_room(Some(0));
+    drop(hold);
+    wait_for(false);
+    plan.set_room(None);
+    wait_for(true);
 }
