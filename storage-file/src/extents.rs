@@ -209,10 +209,11 @@ impl Extents {
         found
     }
 
-    /// The first extents in segments before this one: all, or enough to reach `bytes_max` bytes.
-    pub(crate) fn before(&self, segment: u64, bytes_max: u64) -> Vec<Extent> {
+    /// The first extents after an entry that are in segments before this one: all, or enough to reach `bytes_max` bytes.
+    pub(crate) fn before(&self, segment: u64, after: Index, bytes_max: u64) -> Vec<Extent> {
         let mut bytes = 0;
-        let old = self.by_first.iter().filter(|extent| extent.segment.header.seq < segment);
+        let start = self.by_first.partition_point(|extent| extent.last <= after);
+        let old = self.by_first.range(start..).filter(|extent| extent.segment.header.seq < segment);
         let wanted = old.take_while(|extent| {
             let is_wanted = bytes < bytes_max;
             bytes += u64::from(extent.bytes);

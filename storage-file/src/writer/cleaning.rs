@@ -4,7 +4,7 @@
 //! queue, whose order a crash could confuse with that of the first. A group with more is asked to take a snapshot.
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Batch, Op, StorageError};
+use consensus_api::{Batch, Index, Op, StorageError};
 
 use super::Writer;
 use crate::operation::LogId;
@@ -28,8 +28,8 @@ pub(super) struct Cleaning {
     planned_when_full: Option<u64>,
     /// The segments before this one are to be freed.
     before: u64,
-    /// The logs whose entries in them are still to be copied.
-    logs: Vec<LogId>,
+    /// The logs whose entries in them are still to be copied, each with the last one that was.
+    logs: Vec<(LogId, Index)>,
     /// Whether the write group holds copies.
     is_copying: bool,
     /// How many segments copies have begun since large logs were last taken on.
@@ -49,21 +49,22 @@ impl Writer {
         }
         self.group.clear();
         let mut left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_PART);
-        while let Some(id) = self.cleaning.logs.last().copied()
-            && left > 0
+        while left > 0
+            && let Some((id, mut copied)) = self.cleaning.logs.pop()
         {
-            let old = self.shared.logs().get(id).map(|log| log.extents.before(self.cleaning.before, left));
+            let old =
+                self.shared.logs().get(id).map(|log| log.extents.before(self.cleaning.before, copied, left));
             let mut batch = Batch::new();
             for extent in old.unwrap_or_default() {
-                left = left.saturating_sub(extent.bytes.into());
+                (left, copied) = (left.saturating_sub(extent.bytes.into()), extent.last);
                 read_extent(&*self.folder, &extent)?.into_iter().for_each(|entry| batch.push(Op::Put(entry)));
             }
             if !batch.is_empty() {
                 let log_op = id.selection().filter(|_| !mutated("file/copied-to-group-0"));
                 self.group.push(self.last_written, log_op, &batch, self.segment.seed);
             }
-            if left > 0 {
-                self.cleaning.logs.pop();
+            if left == 0 {
+                self.cleaning.logs.push((id, copied));
             }
         }
         self.cleaning.is_copying = !self.group.is_done();
@@ -118,7 +119,7 @@ impl Writer {
             count > count_max && live_bytes <= count * self.segment_bytes / 2
         };
         let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
-        self.cleaning.logs.extend(copied.map(|(id, _)| *id));
+        self.cleaning.logs.extend(copied.map(|(id, _)| (*id, Index::ZERO)));
         self.cleaning.before = before;
         let overdue = old.iter().filter(|(_, bytes)| *bytes > small_bytes);
         let overdue: Vec<_> = overdue.map(|(id, _)| id.group).collect();

@@ -120,6 +120,8 @@ fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
     let (mut log, recovered) = open(&disk, INLINE).unwrap();
     assert_eq!(recovered.outline.last(), Index(1));
     write(&mut log, 1, [compact(1, 1)].into_iter().collect());
+    // Closing would begin another segment.
+    disk.kill();
     drop(log);
     assert!(disk.bytes(segment(2)).is_none());
     assert_eq!(open(&disk, INLINE).unwrap().1.outline.hard_state.as_deref(), Some(&7_u64.to_le_bytes()[..]));
