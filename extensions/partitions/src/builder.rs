@@ -1,0 +1,192 @@
+//! [`PartitionsBuilder`]: says what a new cluster begins with, and starts the partitions of one host.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::future::pending;
+use std::sync::Arc;
+
+use consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
+use node::{Choice, Host};
+use tokio::runtime::Handle;
+
+use crate::config::PartitionsConfig;
+use crate::exchange::Exchange;
+use crate::handle::Partitions;
+use crate::keeper::{Keeper, Tuning};
+use crate::key::Key;
+use crate::map::layout::{Layout, Scheme};
+use crate::map::machine::{LatestMap, MapMachine};
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::server::Server;
+use crate::shard::{Factory, Shard};
+use crate::site::Site;
+use crate::steward::Steward;
+use crate::timer::unless;
+
+/// The channel of the host on which routers call each other.
+const CHANNEL: u32 = u32::MAX - 1;
+/// The copies of a partition, unless more are asked for or there are fewer hosts.
+const COPIES: usize = 3;
+
+impl<S: Partition> Partitions<S> {
+    /// Begins the partitions of this host. Each starts as `S::default()`. They take the host's group 0, and those from
+    /// [`Map::FIRST_GROUP`](crate::Map::FIRST_GROUP) on.
+    pub fn open<D: 'static, E: 'static>(host: &Host<D, E>) -> PartitionsBuilder<S, D, E>
+    where
+        S: Default,
+    {
+        Self::open_with(host, S::default)
+    }
+
+    /// As [`open`](Self::open), with a function that makes a state machine without keys: the same on all hosts.
+    pub fn open_with<D: 'static, E: 'static>(
+        host: &Host<D, E>,
+        empty: impl Fn() -> S + Send + Sync + 'static,
+    ) -> PartitionsBuilder<S, D, E> {
+        PartitionsBuilder {
+            host: host.clone(),
+            factory: Arc::new(empty),
+            hosts: Vec::new(),
+            scheme: None,
+            copies: None,
+            joins: false,
+            config: PartitionsConfig::default(),
+            tunings: (Box::new(|core| core), Box::new(|shard| shard)),
+        }
+    }
+}
+
+/// Partitions that are yet to be started. Hosts, scheme and copies count when the cluster begins; afterwards the map does.
+pub struct PartitionsBuilder<S, D, E> {
+    host: Host<D, E>,
+    factory: Factory<S>,
+    hosts: Vec<NodeId>,
+    scheme: Option<Scheme>,
+    copies: Option<usize>,
+    joins: bool,
+    config: PartitionsConfig,
+    tunings: (Tuning<MapMachine, D, E>, Tuning<Shard<S>, D, E>),
+}
+
+impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
+    /// The hosts that the cluster begins with, this one included: the same on each of them, and at every start. Those with the lowest
+    /// numbers vote on the map: three, or as many as there are copies if that is more.
+    #[must_use]
+    pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
+        self.hosts = hosts.into_iter().map(Into::into).collect();
+        self.hosts.sort_unstable();
+        self
+    }
+
+    /// Fixed partitions: a key's is chosen by its [hash](crate::stable_hash). Their number never changes, so choose some ten times the
+    /// hosts that there will ever be.
+    #[must_use]
+    pub fn by_hash(mut self, count: u32) -> Self {
+        self.scheme = Some(Scheme::Hash(count));
+        self
+    }
+
+    /// Key ranges, cut at these keys at first: `["g", "p"]` makes three, and so does `["", "g", "p"]`.
+    #[must_use]
+    pub fn by_range(mut self, cuts: impl IntoIterator<Item = impl Into<Key>>) -> Self {
+        let cuts: BTreeSet<Key> = cuts.into_iter().map(Into::into).filter(|cut| !cut.0.is_empty()).collect();
+        self.scheme = Some(Scheme::Range(cuts.into_iter().collect()));
+        self
+    }
+
+    /// The replicas of each partition. 3 by default, or one on each host if there are fewer.
+    #[must_use]
+    pub fn copies(mut self, copies: usize) -> Self {
+        self.copies = Some(copies);
+        self
+    }
+
+    /// This host is none of the first: it waits until another calls [`add_host`](Partitions::add_host), and needs neither hosts nor a
+    /// scheme. Start it like this every time.
+    #[must_use]
+    pub fn join(mut self) -> Self {
+        self.joins = true;
+        self
+    }
+
+    /// Sets the options.
+    #[must_use]
+    pub fn config(mut self, config: PartitionsConfig) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Sets the options of the host's engine, for the map and for all partitions.
+    #[must_use]
+    pub fn engine_options(mut self, options: E::Options) -> Self
+    where
+        E: Engine<Options: Sync>,
+    {
+        let of_core = options.clone();
+        self.tunings.0 = Box::new(move |core| core.engine_options(of_core.clone()));
+        self.tunings.1 = Box::new(move |shard| shard.engine_options(options.clone()));
+        self
+    }
+
+    /// Starts them as tasks of the current tokio runtime, and returns at once. Requests wait until this host has reached the map.
+    ///
+    /// # Errors
+    /// [`StartError`], with what to do about it.
+    pub fn start(self) -> Result<Partitions<S>, StartError> {
+        let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+        self.config.check()?;
+        let layout = self.layout()?;
+        let Self { host, factory, config, tunings: (tune_core, tuning), .. } = self;
+        if factory().applied().is_some() {
+            let problem = "keeps its state on a disk of its own, which partitions cannot move or split";
+            return Err(OptionError::new("state machine", problem).into());
+        }
+        let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
+        let exchange = Exchange::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
+        let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
+        let core =
+            tune_core(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
+        let core = if voters.contains(&id) { core.start() } else { core.join().start() }?.of_any_engine();
+        let (replicas, is_stopped) = Default::default();
+        let site = Arc::new(Site { id, clock, config, core, latest, exchange, replicas, is_stopped });
+        let router = Arc::new(Router::new(site.clone()));
+        let keeper = Keeper { site: site.clone(), host, factory, tuning, failing: BTreeSet::new() };
+        let (server, steward) = (Server::new(site.clone()), Steward::new(router.clone()));
+        let keeps = async move {
+            unless(site.core.run_until(pending::<()>()), keeper.run(layout)).await;
+            site.stop();
+        };
+        let stewards = async move { _ = steward.run().await };
+        Ok(Partitions::new(
+            router,
+            vec![runtime.spawn(server.run()), runtime.spawn(keeps), runtime.spawn(stewards)],
+        ))
+    }
+
+    fn layout(&self) -> Result<Option<Layout>, OptionError> {
+        if self.joins {
+            return Ok(None);
+        }
+        if !self.hosts.contains(&self.host.id()) {
+            let problem =
+                "must name the first hosts, this one included; one that is added later starts with `join()`";
+            return Err(OptionError::new("hosts", problem));
+        }
+        let scheme =
+            self.scheme.clone().ok_or_else(|| OptionError::new("by_hash", "or by_range must be given"))?;
+        let copies = self.copies.unwrap_or(COPIES.min(self.hosts.len()));
+        let layout = Layout { scheme, hosts: self.hosts.clone(), copies };
+        layout.check().map(|()| Some(layout))
+    }
+}
+
+impl<S, D, E> fmt::Debug for PartitionsBuilder<S, D, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { hosts, scheme, .. } = self;
+        f.debug_struct("PartitionsBuilder")
+            .field("hosts", hosts)
+            .field("scheme", scheme)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,183 @@
+//! [`Exchange`]: calls to other hosts, over a channel that may lose, repeat and reorder frames.
+//!
+//! A call is sent again under the same id until it is answered. The host that is called sees to it that a command counts once.
+
+pub(crate) mod ledger;
+pub(crate) mod message;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::{Arrival, Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport};
+use tokio::sync::oneshot;
+
+use crate::error::Error;
+use crate::exchange::message::{CallId, Head, Kind, Life, Presence};
+use crate::timer::{sleep_until, unless};
+
+/// For so many timeouts of a probe a host that was silent is asked last.
+const SUSPECTED_FOR_TIMEOUTS: u32 = 10;
+
+pub(crate) struct Exchange {
+    clock: Arc<dyn Clock>,
+    probe_timeout: Duration,
+    /// `None` once it is closed.
+    channel: Mutex<Option<Box<dyn Transport>>>,
+    frame_bytes_max: usize,
+    life: OnceLock<Life>,
+    calls: Mutex<Calls>,
+}
+
+#[derive(Default)]
+struct Calls {
+    numbered: u64,
+    waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>,
+    /// When a call to each host last ended, and the life that answered it, if one did.
+    contacts: BTreeMap<NodeId, (Time, Option<Life>)>,
+}
+
+pub(crate) struct Answer {
+    pub(crate) life: Life,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) outcome: Result<Bytes, Error>,
+}
+
+/// A call that waits. It ends when this is dropped.
+struct Waiting<'a>(&'a Exchange, (NodeId, u64));
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.calls().waiting.remove(&self.1);
+    }
+}
+
+impl Exchange {
+    pub(crate) fn new(channel: impl Transport, clock: Arc<dyn Clock>, probe_timeout: Duration) -> Self {
+        let frame_bytes_max = channel.frame_bytes_max();
+        let channel = Mutex::new(Some(Box::new(channel) as Box<dyn Transport>));
+        Self {
+            clock,
+            probe_timeout,
+            channel,
+            frame_bytes_max,
+            life: OnceLock::new(),
+            calls: Mutex::default(),
+        }
+    }
+
+    /// `None` until the map has recorded this start. Until then it neither calls nor answers.
+    pub(crate) fn life(&self) -> Option<Life> {
+        self.life.get().copied()
+    }
+
+    pub(crate) fn begin(&self, life: Life) {
+        self.life.get_or_init(|| life);
+    }
+
+    /// Gives the channel back to the host, and ends the calls that wait.
+    pub(crate) fn close(&self) {
+        *self.channel() = None;
+        self.calls().waiting.clear();
+    }
+
+    pub(crate) const fn frame_bytes_max(&self) -> usize {
+        self.frame_bytes_max
+    }
+
+    pub(crate) fn check_address(&self, address: &str) -> Result<String, Error> {
+        let checked = self.channel().as_ref().ok_or(Error::Stopped)?.check_address(address);
+        checked.map_err(|error| Error::refused(error.to_string()))
+    }
+
+    pub(crate) fn send(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+        self.channel().as_mut().ok_or(SendError::Unreachable)?.send(to, lane, frame)
+    }
+
+    pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<Arrival> {
+        self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx))
+    }
+
+    /// Hands an answer to its call, if that still waits.
+    pub(crate) fn answered(&self, from: NodeId, id: CallId, answer: Answer) {
+        let mut calls = self.calls();
+        if self.life() == Some(id.life)
+            && let Some(caller) = calls.waiting.remove(&(from, id.number))
+        {
+            calls.contacts.insert(from, (self.clock.now(), Some(answer.life)));
+            // The caller may be going just now.
+            let _ = caller.send(answer);
+        }
+    }
+
+    /// The life of a host that has answered a moment ago.
+    pub(crate) fn recently_heard(&self, host: NodeId) -> Option<Life> {
+        let (at, life) = *self.calls().contacts.get(&host)?;
+        life.filter(|_| self.clock.now() < at + self.probe_timeout)
+    }
+
+    pub(crate) fn is_suspected(&self, host: NodeId) -> bool {
+        let lately = |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
+        matches!(self.calls().contacts.get(&host), Some((at, None)) if lately(*at))
+    }
+
+    pub(crate) async fn probe(&self, host: NodeId, group: GroupId) -> Result<(Life, Presence), Error> {
+        let deadline = self.clock.now() + self.probe_timeout;
+        let answer = self.call(host, Kind::Probe(group), Bytes::new(), deadline).await?;
+        Ok((answer.life, Presence::decode(answer.outcome?).map_err(Error::unreadable)?))
+    }
+
+    /// A command that has left, and has no answer by the deadline, ends with an unknown outcome.
+    pub(crate) async fn call(
+        &self,
+        to: NodeId,
+        kind: Kind,
+        body: Bytes,
+        deadline: Time,
+    ) -> Result<Answer, Error> {
+        let life = self.life().ok_or_else(|| Error::unavailable("this host has not reached the map yet"))?;
+        let (sender, mut answer) = oneshot::channel();
+        let (number, floor) = self.calls().begin(to, sender);
+        let _waiting = Waiting(self, (to, number));
+        let frame = Head::Call { id: CallId { life, number }, floor, kind }.frame(body);
+        if frame.len() > self.frame_bytes_max {
+            return Err(Error::too_large(frame.len(), self.frame_bytes_max));
+        }
+        if let Err(dropped) = self.send(to, kind.lane(), frame.clone()) {
+            return Err(Error::unavailable(format!("host {to} cannot be called: {dropped}")));
+        }
+        let mut patience = self.probe_timeout / 4;
+        loop {
+            let again_at = deadline.min(self.clock.now() + patience);
+            match unless(sleep_until(&*self.clock, again_at), &mut answer).await {
+                Some(Ok(answer)) => return Ok(answer),
+                None if again_at < deadline => _ = self.send(to, kind.lane(), frame.clone()),
+                None | Some(Err(_)) => break,
+            }
+            patience = (patience * 2).min(self.probe_timeout * 2);
+        }
+        self.calls().contacts.insert(to, (self.clock.now(), None));
+        let reason = format!("host {to} does not answer");
+        Err(if kind.is_command() { Error::unknown(reason) } else { Error::unavailable(reason) })
+    }
+
+    fn channel(&self) -> MutexGuard<'_, Option<Box<dyn Transport>>> {
+        self.channel.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn calls(&self) -> MutexGuard<'_, Calls> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Calls {
+    /// The number of a new call, and the lowest that waits for that host.
+    fn begin(&mut self, to: NodeId, caller: oneshot::Sender<Answer>) -> (u64, u64) {
+        self.numbered += 1;
+        self.waiting.insert((to, self.numbered), caller);
+        let lowest = self.waiting.range((to, 0)..).next();
+        (self.numbered, lowest.map_or(self.numbered, |((_, number), _)| *number))
+    }
+}

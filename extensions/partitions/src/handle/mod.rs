@@ -1,0 +1,203 @@
+//! [`Partitions`]: the handle of one host's partitions, and the requests that it takes.
+
+mod administration;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, mem};
+
+use consensus_api::{Clock, NodeId};
+use futures::future::join_all;
+use node::Node;
+use tokio::task::JoinHandle;
+
+use crate::error::Error;
+use crate::key::KeyRange;
+use crate::map::Map;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::shard::request::{Order, Question, command_bytes, query_bytes};
+use crate::site::Site;
+use crate::span::Span;
+
+/// The partitions of a cluster, as one host reaches them. Cheap to clone; this host's part stops when the last clone is dropped, or at
+/// [`shutdown`](Self::shutdown).
+pub struct Partitions<S: Partition> {
+    running: Arc<Running<S>>,
+}
+
+struct Running<S: Partition> {
+    router: Arc<Router<S>>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl<S: Partition> Running<S> {
+    fn abort(&self) -> Vec<JoinHandle<()>> {
+        self.router.site.stop();
+        let tasks = mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        tasks.iter().for_each(JoinHandle::abort);
+        tasks
+    }
+}
+
+impl<S: Partition> Drop for Running<S> {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+impl<S: Partition> Partitions<S> {
+    pub(crate) fn new(router: Arc<Router<S>>, tasks: Vec<JoinHandle<()>>) -> Self {
+        Self { running: Arc::new(Running { router, tasks: Mutex::new(tasks) }) }
+    }
+
+    pub(crate) fn site(&self) -> &Site<S> {
+        &self.running.router.site
+    }
+
+    /// The number of this host.
+    pub fn id(&self) -> NodeId {
+        self.site().id
+    }
+
+    /// The clock of this host.
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        self.site().clock.clone()
+    }
+
+    /// The newest map that this host has seen. It asks nobody.
+    pub fn map(&self) -> Arc<Map> {
+        self.site().latest.get()
+    }
+
+    /// The partitions that this host believes it leads: for work that one host is to do for each.
+    pub fn led(&self) -> Vec<Span> {
+        let map = self.map();
+        let led = map.partitions().iter().filter(|partition| self.site().leads(partition.group));
+        led.map(|partition| partition.span.clone()).collect()
+    }
+
+    /// Has a command carried out by the partition of its keys, at most once. With a replica on this host it costs what
+    /// [`Node::propose`] does; otherwise one round trip more. Commands that are under way together take effect in any order.
+    ///
+    /// # Errors
+    /// [`Error`] says whether the command may have been carried out.
+    pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
+        let bytes = command_bytes(&command).map_err(Error::unreadable)?;
+        drop(command);
+        self.running.router.route::<Order<S::Command>>(bytes).await
+    }
+
+    /// Asks the partition of a query's keys. The answer has every write to them that was answered before this call, on any host.
+    ///
+    /// # Errors
+    /// As for [`propose`](Self::propose). A query can always be retried.
+    pub async fn query(&self, query: S::Query) -> Result<S::Answer, Error> {
+        self.ask(query, None, false).await
+    }
+
+    /// As [`query`](Self::query), from this host's replica, or from any if it has none, as far as that has come. It needs no leader. The
+    /// answer may be of any age, and older than an earlier one.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query).
+    pub async fn query_stale(&self, query: S::Query) -> Result<S::Answer, Error> {
+        self.ask(query, None, true).await
+    }
+
+    /// As [`query`](Self::query), of the partition that holds this whole span. The query needs no keys.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
+    pub async fn query_in(&self, span: &Span, query: S::Query) -> Result<S::Answer, Error> {
+        self.ask(query, Some(span), false).await
+    }
+
+    /// Asks the partitions that hold keys of a range, one after the other, and returns their answers in that order. `query` is given the
+    /// part of the range that each holds; with fixed partitions it is given each slot. Splits leave no key out, and ask about none twice.
+    ///
+    /// Each answer is linearizable, but they are of different moments.
+    ///
+    /// # Errors
+    /// As for [`query`](Self::query).
+    pub async fn scan(
+        &self,
+        range: KeyRange,
+        mut query: impl FnMut(&Span) -> S::Query,
+    ) -> Result<Vec<S::Answer>, Error> {
+        let (mut answers, mut rest) = (Vec::new(), Some(range).filter(|range| !range.is_empty()));
+        while let Some(range) = &rest {
+            let map = self.known_map().await?;
+            let first = map.partition_of(range.start.as_ref()).and_then(|partition| partition.span.range());
+            let Some(part) = first.map(|first| first.intersection(range)) else {
+                for partition in map.partitions() {
+                    answers.push(self.query_in(&partition.span, query(&partition.span)).await?);
+                }
+                break;
+            };
+            let behind = part.end.clone().map(|start| KeyRange { start, end: range.end.clone() });
+            let span = Span::Range(part);
+            match self.query_in(&span, query(&span)).await {
+                Ok(answer) => answers.push(answer),
+                Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
+                Err(error) => return Err(error),
+            }
+            rest = behind.filter(|behind| !behind.is_empty());
+        }
+        Ok(answers)
+    }
+
+    /// Groups items by the partitions of their keys, in the order of each group's first item. After [`Error::Apart`], group them again.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if this host does not reach the map in time after its start.
+    pub async fn group_by_partition<T>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> &[u8],
+    ) -> Result<Vec<Vec<T>>, Error> {
+        let map = self.known_map().await?;
+        let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
+        for item in items {
+            let position = *positions.entry(map.group_of(key(&item))).or_insert(groups.len());
+            match groups.get_mut(position) {
+                Some(group) => group.push(item),
+                None => groups.push(vec![item]),
+            }
+        }
+        Ok(groups)
+    }
+
+    /// Stops this host's replicas in good order. The host keeps running, and the partitions can be opened on it again.
+    pub async fn shutdown(&self) {
+        let site = self.site();
+        join_all(self.running.abort()).await;
+        site.exchange.close();
+        let replicas = mem::take(&mut *site.replicas_mut());
+        join_all(replicas.values().map(Node::shutdown)).await;
+        site.core.shutdown().await;
+    }
+
+    async fn ask(&self, query: S::Query, span: Option<&Span>, is_stale: bool) -> Result<S::Answer, Error> {
+        let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
+        drop(query);
+        self.running.router.route::<Question<S::Query>>(bytes).await
+    }
+
+    async fn known_map(&self) -> Result<Arc<Map>, Error> {
+        let site = self.site();
+        site.known_map(site.after(site.config.request_deadline)).await
+    }
+}
+
+impl<S: Partition> Clone for Partitions<S> {
+    fn clone(&self) -> Self {
+        Self { running: self.running.clone() }
+    }
+}
+
+impl<S: Partition> fmt::Debug for Partitions<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Partitions({})", self.id())
+    }
+}

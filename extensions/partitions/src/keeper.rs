@@ -1,0 +1,102 @@
+//! [`Keeper`]: starts the replicas that the map gives this host, and removes those that it has taken away.
+//!
+//! It acts on no map that is older than its own start. By an older one it might remove a log that is needed again, or found for a second
+//! time a group that has moved away.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use consensus_api::{GroupId, StartError, Time};
+use node::{Choice, GroupBuilder, Host};
+
+use crate::error::Error;
+use crate::exchange::message::Life;
+use crate::map::Map;
+use crate::map::change::Change;
+use crate::map::layout::Layout;
+use crate::map::placement::{Placement, Stage};
+use crate::partition::Partition;
+use crate::shard::{Factory, Shard};
+use crate::site::Site;
+use crate::timer::sleep;
+
+/// Gives a group that is about to start the user's options.
+pub(crate) type Tuning<M, D, E> = Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
+
+pub(crate) struct Keeper<S: Partition, D, E> {
+    pub(crate) site: Arc<Site<S>>,
+    pub(crate) host: Host<D, E>,
+    pub(crate) factory: Factory<S>,
+    pub(crate) tuning: Tuning<Shard<S>, D, E>,
+    /// The groups that could not be started or removed, and were reported.
+    pub(crate) failing: BTreeSet<GroupId>,
+}
+
+impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
+    /// Ends when the site stops.
+    pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
+        self.announce(layout).await?;
+        let (site, mut kept) = (self.site.clone(), 0);
+        loop {
+            let retry_at =
+                if self.failing.is_empty() { Time::MAX } else { site.after(site.config.probe_timeout) };
+            site.map_where(retry_at, |map| map.epoch() > kept).await?;
+            let map = site.latest.get();
+            self.keep(&map).await;
+            kept = map.epoch();
+        }
+    }
+
+    /// Records this start in the map's log. That names this life, and brings the map up to date.
+    async fn announce(&self, layout: Option<Layout>) -> Result<(), Error> {
+        let site = &*self.site;
+        let entry = loop {
+            match site.core.propose_indexed(Change::Started(layout.clone())).await {
+                Ok((entry, outcome)) => break outcome.map(|()| entry)?,
+                Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
+                Err(_) => sleep(&*site.clock, site.config.probe_timeout / 4).await,
+            }
+        };
+        if layout.is_some_and(|layout| !layout.fits(&site.latest.get())) {
+            tracing::warn!("this host was given other partitions than the map has; those of the map count");
+        }
+        site.exchange.begin(Life(entry.0));
+        site.latest.wake();
+        Ok(())
+    }
+
+    async fn keep(&mut self, map: &Map) {
+        let (me, mut failures) = (self.site.id, Vec::new());
+        for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
+            if placement.has_replica_on(me) && self.site.replica(group).is_none() {
+                failures.extend(self.start(group, placement).err().map(|error| (group, error.to_string())));
+                // Thousands of starts must not hold up the groups that run already.
+                tokio::task::yield_now().await;
+            }
+        }
+        let is_listed = |group: GroupId| map.placement(group).is_some_and(|listed| listed.has_replica_on(me));
+        for group in
+            self.host.groups().into_iter().filter(|group| map.has_numbered(*group) && !is_listed(*group))
+        {
+            let replica = self.site.replicas_mut().remove(&group);
+            failures.extend(self.host.remove(group).await.err().map(|error| (group, error.to_string())));
+            drop(replica);
+        }
+        for (group, cause) in failures.iter().filter(|(group, _)| !self.failing.contains(group)) {
+            tracing::error!(
+                "the replica of group {group} cannot be started or removed, which is retried: {cause}"
+            );
+        }
+        self.failing = failures.into_iter().map(|(group, _)| group).collect();
+    }
+
+    fn start(&self, group: GroupId, placement: &Placement) -> Result<(), StartError> {
+        let builder = self.host.group(group, placement.founders(), Shard::new(self.factory.clone()));
+        let builder = (self.tuning)(builder);
+        // Once a group is founded, the log of each founder names the members. A replica without a log must never found it again.
+        let founds = placement.stage == Stage::Founding && placement.is_settled_on(self.site.id);
+        let replica = if founds { builder.start() } else { builder.join().start() }?;
+        self.site.replicas_mut().insert(group, replica.of_any_engine());
+        Ok(())
+    }
+}

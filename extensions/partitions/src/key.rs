@@ -1,0 +1,121 @@
+//! [`Key`] and [`KeyRange`]: bytes, in their order.
+
+use std::borrow::Borrow;
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A key: any bytes. Keys are ordered byte by byte, so write numbers big-endian. Cheap to clone.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Key(pub Bytes);
+
+impl AsRef<[u8]> for Key {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl From<&[u8]> for Key {
+    fn from(bytes: &[u8]) -> Self {
+        Self(Bytes::copy_from_slice(bytes))
+    }
+}
+
+impl From<&str> for Key {
+    fn from(text: &str) -> Self {
+        text.as_bytes().into()
+    }
+}
+
+impl From<String> for Key {
+    fn from(text: String) -> Self {
+        Self(text.into())
+    }
+}
+
+impl From<Vec<u8>> for Key {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes.into())
+    }
+}
+
+impl From<Bytes> for Key {
+    fn from(bytes: Bytes) -> Self {
+        Self(bytes)
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The keys from `start` up to, but without, `end`.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct KeyRange {
+    /// The lowest key. The empty key is the lowest of all.
+    pub start: Key,
+    /// The lowest key above the range; `None` if it has no end.
+    pub end: Option<Key>,
+}
+
+impl KeyRange {
+    /// All keys.
+    pub fn all() -> Self {
+        Self::starting_at(Key::default())
+    }
+
+    /// The keys from `start` up to, but without, `end`.
+    pub fn new(start: impl Into<Key>, end: impl Into<Key>) -> Self {
+        Self { start: start.into(), end: Some(end.into()) }
+    }
+
+    /// The keys from `start` on.
+    pub fn starting_at(start: impl Into<Key>) -> Self {
+        Self { start: start.into(), end: None }
+    }
+
+    /// Whether the key is one of them.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.start.as_ref() <= key && self.end.as_ref().is_none_or(|end| key < end.as_ref())
+    }
+
+    /// Whether there is no such key.
+    pub fn is_empty(&self) -> bool {
+        !self.contains(self.start.as_ref())
+    }
+
+    /// The keys that are in both ranges.
+    pub(crate) fn intersection(&self, other: &Self) -> Self {
+        let end = self.end.iter().chain(&other.end).min().cloned();
+        Self { start: (&self.start).max(&other.start).clone(), end }
+    }
+
+    /// The keys below `at` and the others; `None` if one of the two ranges would be empty.
+    pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
+        (self.start < *at && self.contains(at.as_ref())).then(|| {
+            (Self::new(self.start.clone(), at.clone()), Self { start: at.clone(), end: self.end.clone() })
+        })
+    }
+}
+
+impl fmt::Display for KeyRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}..", self.start)?;
+        self.end.iter().try_for_each(|end| end.fmt(f))
+    }
+}

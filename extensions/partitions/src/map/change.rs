@@ -1,0 +1,245 @@
+//! [`Change`]: the commands of the map. Each takes place wholly or not at all.
+//!
+//! A report may come twice, or long after another host has made it. So each names what it is about, and changes nothing unless the map
+//! still waits for just that.
+
+use consensus_api::{GroupId, Membership, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::key::Key;
+use crate::map::layout::Layout;
+use crate::map::placement::{Placement, Stage};
+use crate::map::plan::Move;
+use crate::map::{HostEntry, Map, MapEntry, Split};
+use crate::mutation::mutated;
+
+/// The most group numbers that are given out. Those above belong to the host.
+const NUMBERED_MAX: u32 = 1 << 31;
+
+/// New variants go at the end: the log holds their numbers.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Change {
+    /// A host has started. The first layout that the map is given counts.
+    Started(Option<Layout>),
+    AddHost {
+        host: NodeId,
+        address: String,
+    },
+    Drain(NodeId),
+    RemoveHost(NodeId),
+    Move(Vec<Move>),
+    Split {
+        at: Key,
+        founders: Vec<NodeId>,
+    },
+    /// Gives up a group that is still being founded, for one with other founders.
+    Refound {
+        group: GroupId,
+        founders: Vec<NodeId>,
+    },
+    /// Report: every founder has begun.
+    Founded(GroupId),
+    /// Report: the group serves its keys. If they come from a split, the old group has dropped them.
+    Opened(GroupId),
+    /// Report: the voters are the hosts that were chosen at this epoch.
+    Settled {
+        group: GroupId,
+        epoch: u64,
+    },
+}
+
+/// Whether the map has changed.
+type Outcome = Result<bool, Error>;
+
+impl Map {
+    pub(crate) fn apply(&mut self, change: Change) -> Result<(), Error> {
+        let has_changed = match change {
+            Change::Started(Some(layout)) if self.partitions.is_empty() => self.begin(&layout)?,
+            Change::Started(_) => false,
+            _ if self.partitions.is_empty() => return Err(Error::unavailable("there is no map yet")),
+            Change::AddHost { host, address } => self.add_host(host, address)?,
+            Change::Drain(host) => self.drain(host)?,
+            Change::RemoveHost(host) => self.remove_host(host)?,
+            Change::Move(moves) => self.begin_moves(&moves)?,
+            Change::Split { at, founders } => self.begin_split(at, &founders)?,
+            Change::Refound { group, founders } => self.refound(group, &founders)?,
+            Change::Founded(group) => self.advance(group, Stage::Founding, Stage::Opening),
+            Change::Opened(group) => self.opened(group),
+            Change::Settled { group, epoch } => self.settled(group, epoch),
+        };
+        self.epoch += u64::from(has_changed);
+        Ok(())
+    }
+
+    fn begin(&mut self, layout: &Layout) -> Outcome {
+        layout.check().map_err(|error| Error::refused(error.to_string()))?;
+        self.hosts = layout.hosts.iter().map(|host| (*host, HostEntry::default())).collect();
+        let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
+        voters.stage = Stage::Serving;
+        self.groups.insert(GroupId::ZERO, voters);
+        for (position, span) in layout.spans().into_iter().enumerate() {
+            let hosts = layout.hosts_of(position);
+            let group = self.found(&hosts, &hosts)?;
+            self.partitions.push(MapEntry { span, group, split: None });
+        }
+        Ok(true)
+    }
+
+    fn found(&mut self, hosts: &[NodeId], founders: &[NodeId]) -> Result<GroupId, Error> {
+        let placement = Placement::new(hosts, founders, self.epoch + 1);
+        if !placement.is_majority(founders) {
+            return Err(Error::unavailable("no majority of the partition's hosts answers"));
+        }
+        if self.numbered >= NUMBERED_MAX {
+            return Err(Error::refused("all group numbers are used up"));
+        }
+        let group = GroupId(Self::FIRST_GROUP.0 + self.numbered);
+        self.numbered += 1;
+        self.groups.insert(group, placement);
+        Ok(group)
+    }
+
+    fn add_host(&mut self, host: NodeId, address: String) -> Outcome {
+        if let Some(known) = self.hosts.get_mut(&host) {
+            if !known.address.is_empty() && !address.is_empty() && known.address != address {
+                let at = &known.address;
+                return Err(Error::refused(format!("host {host} is at {at}; give a new host a new number")));
+            }
+            return Ok(std::mem::take(&mut known.is_draining));
+        }
+        if self.hosts.len() >= Membership::MEMBERS_MAX || address.len() > Membership::ADDRESS_BYTES_MAX {
+            let (hosts, bytes) = (Membership::MEMBERS_MAX, Membership::ADDRESS_BYTES_MAX);
+            return Err(Error::refused(format!(
+                "there is room for {hosts} hosts, and addresses of {bytes} bytes"
+            )));
+        }
+        if let Some(other) = self.hosts().find(|other| !address.is_empty() && self.address(*other) == address)
+        {
+            return Err(Error::refused(format!("host {other} is at {address}; remove that one first")));
+        }
+        self.hosts.insert(host, HostEntry { address, is_draining: false });
+        Ok(true)
+    }
+
+    fn drain(&mut self, host: NodeId) -> Outcome {
+        let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
+        let left = self.active_hosts().filter(|other| *other != host).count();
+        let entry = self.hosts.get_mut(&host).ok_or_else(|| no_host(host))?;
+        if left < needed {
+            let reason =
+                format!("without host {host}, {left} hosts are left for {needed} copies; add one first");
+            return Err(Error::refused(reason));
+        }
+        Ok(!std::mem::replace(&mut entry.is_draining, true))
+    }
+
+    fn remove_host(&mut self, host: NodeId) -> Outcome {
+        if let Some((group, _)) = self.groups().find(|(_, placement)| placement.has_replica_on(host)) {
+            let reason =
+                format!("host {host} has a replica of group {group}; drain it, and run the plan first");
+            return Err(Error::refused(reason));
+        }
+        Ok(self.hosts.remove(&host).is_some())
+    }
+
+    fn begin_moves(&mut self, moves: &[Move]) -> Outcome {
+        let mut groups = self.groups.clone();
+        for &Move { group, from, to } in moves {
+            let wrong = |problem: &str| {
+                let reason = format!("group {group} cannot move from host {from} to host {to}: {problem}");
+                Err(Error::refused(reason))
+            };
+            let Some(placement) = groups.get_mut(&group) else { return wrong("there is no such group") };
+            if !self.hosts.contains_key(&to) {
+                return Err(no_host(to));
+            }
+            if self.is_draining(to) {
+                return wrong("that host is being drained; choose another");
+            }
+            if !placement.hosts().contains(&from) || placement.hosts().contains(&to) {
+                return wrong(&format!("it is {placement}; plan again"));
+            }
+            if placement.stage == Stage::Founding {
+                return Err(Error::unavailable(format!("group {group} is being founded")));
+            }
+            placement.replace(from, to, self.epoch + 1);
+        }
+        self.groups = groups;
+        Ok(!moves.is_empty())
+    }
+
+    fn begin_split(&mut self, at: Key, founders: &[NodeId]) -> Outcome {
+        let position = self.position_of(at.as_ref()).unwrap_or_default();
+        let Some(MapEntry { span, group, split }) = self.partitions.get(position) else { return Ok(false) };
+        if span.range().is_none() {
+            return Err(Error::refused("fixed partitions do not split; move them"));
+        }
+        if span.cut(&at).is_none() || split.as_ref().is_some_and(|split| split.at == at) {
+            return Ok(false);
+        }
+        if at.0.len() > Self::CUT_BYTES_MAX || self.groups.len() > Self::PARTITIONS_MAX {
+            let (partitions, bytes) = (Self::PARTITIONS_MAX, Self::CUT_BYTES_MAX);
+            let reason = format!("there is room for {partitions} partitions, cut at keys of {bytes} bytes");
+            return Err(Error::refused(reason));
+        }
+        let serving = self.placement(*group).filter(|old| old.stage == Stage::Serving && split.is_none());
+        let busy = || Error::unavailable(format!("the partition {span} is being founded or split"));
+        let hosts = serving.ok_or_else(busy)?.hosts().to_vec();
+        let group = self.found(&hosts, founders)?;
+        self.partitions[position].split = Some(Split { at, group });
+        Ok(true)
+    }
+
+    fn refound(&mut self, old: GroupId, founders: &[NodeId]) -> Outcome {
+        let Some(placement) = self.placement(old) else { return Ok(false) };
+        let mut holds_nothing = placement.stage == Stage::Founding;
+        holds_nothing |= mutated("map/open-group-given-up");
+        if !holds_nothing {
+            return Ok(false);
+        }
+        let hosts = placement.hosts().to_vec();
+        let new = self.found(&hosts, founders)?;
+        self.groups.remove(&old);
+        for MapEntry { group, split, .. } in &mut self.partitions {
+            let named = [group].into_iter().chain(split.as_mut().map(|split| &mut split.group));
+            named.filter(|group| **group == old).for_each(|group| *group = new);
+        }
+        Ok(true)
+    }
+
+    fn advance(&mut self, group: GroupId, from: Stage, to: Stage) -> bool {
+        let placement = self.groups.get_mut(&group).filter(|placement| placement.stage == from);
+        placement.map(|placement| placement.stage = to).is_some()
+    }
+
+    fn opened(&mut self, group: GroupId) -> bool {
+        if !self.advance(group, Stage::Opening, Stage::Serving) {
+            return false;
+        }
+        let halves = self.partitions.iter().enumerate().find_map(|(position, old)| {
+            let split = old.split.as_ref().filter(|split| split.group == group)?;
+            Some((position, old.span.cut(&split.at)?))
+        });
+        if let Some((position, (lower, upper))) = halves {
+            self.partitions.insert(position + 1, MapEntry { span: upper, group, split: None });
+            self.partitions[position].split = None;
+            if mutated("map/old-range-kept") {
+                return true;
+            }
+            self.partitions[position].span = lower;
+        }
+        true
+    }
+
+    fn settled(&mut self, group: GroupId, epoch: u64) -> bool {
+        let awaits_it = |placement: &&mut Placement| {
+            placement.epoch == epoch && placement.stage != Stage::Founding && !placement.is_settled()
+        };
+        self.groups.get_mut(&group).filter(awaits_it).map(Placement::settle).is_some()
+    }
+}
+
+fn no_host(host: NodeId) -> Error {
+    Error::refused(format!("there is no host {host}; add it first"))
+}

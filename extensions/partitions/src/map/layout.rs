@@ -1,0 +1,85 @@
+//! [`Layout`]: the partitions and hosts that a new cluster begins with.
+
+use consensus_api::{Membership, NodeId, OptionError};
+use serde::{Deserialize, Serialize};
+
+use crate::key::{Key, KeyRange};
+use crate::map::Map;
+use crate::span::Span;
+
+/// The map has at least so many voters, if there are as many hosts: all partitions depend on it.
+const MAP_VOTERS_MIN: usize = 3;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Scheme {
+    /// So many fixed partitions.
+    Hash(u32),
+    /// Ranges, cut at these keys.
+    Range(Vec<Key>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    pub(crate) scheme: Scheme,
+    pub(crate) hosts: Vec<NodeId>,
+    pub(crate) copies: usize,
+}
+
+impl Layout {
+    pub(crate) fn check(&self) -> Result<(), OptionError> {
+        let wrong = |option, problem: String| Err(OptionError::new(option, problem));
+        let (hosts, copies) = (self.hosts.len(), self.copies);
+        if !(1..=Membership::MEMBERS_MAX).contains(&hosts) || !self.hosts.is_sorted_by(|a, b| a < b) {
+            return wrong("hosts", format!("must name 1 to {} hosts, each once", Membership::MEMBERS_MAX));
+        }
+        if !(1..=hosts).contains(&copies) {
+            return wrong("copies", format!("is {copies}; it may be 1 to the number of hosts, {hosts}"));
+        }
+        let most = Map::PARTITIONS_MAX;
+        match &self.scheme {
+            Scheme::Hash(count) if !(1..=most).contains(&(*count as usize)) => {
+                wrong("by_hash", format!("is {count}; it may be 1 to {most}"))
+            }
+            Scheme::Range(cuts) if cuts.len() >= most || !cuts.is_sorted_by(|a, b| a < b) => {
+                wrong("by_range", format!("must name fewer than {most} keys, each once"))
+            }
+            Scheme::Range(cuts)
+                if !cuts.iter().all(|cut| (1..=Map::CUT_BYTES_MAX).contains(&cut.0.len())) =>
+            {
+                wrong("by_range", format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The hosts that vote on the map. The others learn it.
+    pub(crate) fn map_voters(&self) -> &[NodeId] {
+        &self.hosts[..self.copies.max(MAP_VOTERS_MIN).min(self.hosts.len())]
+    }
+
+    pub(super) fn spans(&self) -> Vec<Span> {
+        match &self.scheme {
+            Scheme::Hash(count) => (0..*count).map(|index| Span::Slot { index, count: *count }).collect(),
+            Scheme::Range(cuts) => {
+                let starts = [Key::default()].into_iter().chain(cuts.iter().cloned());
+                let ends = cuts.iter().cloned().map(Some).chain([None]);
+                starts.zip(ends).map(|(start, end)| Span::Range(KeyRange { start, end })).collect()
+            }
+        }
+    }
+
+    /// The hosts of the partition at this position. They take turns, so that no host has two replicas more than another.
+    pub(super) fn hosts_of(&self, position: usize) -> Vec<NodeId> {
+        let first = (position * self.copies).checked_rem(self.hosts.len()).unwrap_or_default();
+        self.hosts.iter().copied().cycle().skip(first).take(self.copies).collect()
+    }
+
+    /// Whether a map may have begun with this scheme. Ranges split later, so only their kind is compared.
+    pub(crate) fn fits(&self, map: &Map) -> bool {
+        match (&self.scheme, map.partitions.first().map(|first| &first.span)) {
+            (Scheme::Hash(given), Some(Span::Slot { count, .. })) => given == count,
+            (Scheme::Range(_), Some(Span::Range(_))) => true,
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], where it shows the map to the rest of its host.
+
+use std::io::Read;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use consensus_api::{ApplyContext, Failure, SerdeSnapshot, StateMachine};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+use crate::error::Error;
+use crate::map::Map;
+use crate::map::change::Change;
+
+/// The newest map that a host has seen. No `watch`, which wakes those who wait in an order that a simulation cannot repeat.
+#[derive(Default)]
+pub(crate) struct LatestMap {
+    map: RwLock<Arc<Map>>,
+    changed: Notify,
+}
+
+impl LatestMap {
+    pub(crate) fn get(&self) -> Arc<Map> {
+        self.map.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Takes a committed map, if it is newer.
+    pub(crate) fn offer(&self, map: Arc<Map>) {
+        let mut latest = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        if map.epoch() > latest.epoch() {
+            *latest = map;
+            drop(latest);
+            self.wake();
+        }
+    }
+
+    /// Ready after any change that follows this call, however late it is polled.
+    pub(crate) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    pub(crate) fn wake(&self) {
+        self.changed.notify_waiters();
+    }
+}
+
+pub(crate) struct MapMachine {
+    map: Arc<Map>,
+    latest: Arc<LatestMap>,
+}
+
+impl MapMachine {
+    pub(crate) fn new(latest: Arc<LatestMap>) -> Self {
+        Self { map: Arc::default(), latest }
+    }
+}
+
+impl StateMachine for MapMachine {
+    type Command = Change;
+    type Response = Result<(), Error>;
+    type Snapshot = SerdeSnapshot<Map>;
+
+    fn apply(&mut self, _: ApplyContext, change: Change) -> Self::Response {
+        Arc::make_mut(&mut self.map).apply(change)
+    }
+
+    /// The map is copied once for an entry. It is shown before any answer leaves, so that who has an answer finds its change in it.
+    fn apply_batch(
+        &mut self,
+        changes: impl Iterator<Item = Result<(ApplyContext, Change), Failure>>,
+        reply: impl FnMut(Self::Response),
+    ) -> Result<(), Failure> {
+        let answers = changes.map(|change| change.map(|(at, change)| self.apply(at, change)));
+        let answers = answers.collect::<Result<Vec<_>, _>>()?;
+        self.latest.offer(self.map.clone());
+        answers.into_iter().for_each(reply);
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        SerdeSnapshot(Map::clone(&self.map))
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.map = Arc::new(SerdeSnapshot::read_from(from)?);
+        self.latest.offer(self.map.clone());
+        Ok(())
+    }
+
+    fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        SerdeSnapshot::<Map>::read_from(from).map(drop)
+    }
+
+    fn may_block(&self) -> bool {
+        false
+    }
+}

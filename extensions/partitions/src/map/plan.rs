@@ -1,0 +1,146 @@
+//! [`Plan`]: the moves that empty the hosts that are being drained, and even out the others. A pure function of the map.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use consensus_api::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::map::Map;
+use crate::map::placement::Stage;
+
+/// One replica goes to another host. For group 0: a vote on the map does.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct Move {
+    /// Its group.
+    pub group: GroupId,
+    /// The host that has it.
+    pub from: NodeId,
+    /// The host that is to have it.
+    pub to: NodeId,
+}
+
+/// Moves after which no host that is being drained has a replica, and no other has two more than another. It counts replicas, not their
+/// size or load. `Display` shows it to an operator; nothing happens until it is [run](crate::Partitions::run).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    moves: Vec<Move>,
+    /// How many replicas of partitions each host has before and after.
+    loads: BTreeMap<NodeId, (usize, usize)>,
+}
+
+impl Plan {
+    /// The plan for this map. Moves that are under way count as done; groups that are still being founded stay where they are.
+    pub fn of(map: &Map) -> Self {
+        let mut draft = Draft::of(map);
+        let before = draft.held.clone();
+        draft.drain();
+        while draft.even_out() {}
+        let mut moves: Vec<Move> = votes_to_move(map).collect();
+        // From the difference, so that a replica that the draft has moved twice travels once.
+        for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
+            let gone = placement.hosts().iter().copied().filter(|host| !draft.holds(*host, group));
+            let new =
+                map.hosts().filter(|host| draft.holds(*host, group) && !placement.hosts().contains(host));
+            moves.extend(gone.zip(new).map(|(from, to)| Move { group, from, to }));
+        }
+        let loads = before.iter().map(|(host, held)| (*host, (held.len(), draft.load(*host)))).collect();
+        Self { moves, loads }
+    }
+
+    /// The moves, in the order of their groups. None if all is even.
+    pub fn moves(&self) -> &[Move] {
+        &self.moves
+    }
+}
+
+fn votes_to_move(map: &Map) -> impl Iterator<Item = Move> {
+    let voters = map.placement(GroupId::ZERO).map_or(&[][..], |voters| voters.hosts());
+    let drained = voters.iter().copied().filter(|voter| map.is_draining(*voter));
+    let others = map.active_hosts().filter(|host| !voters.contains(host));
+    drained.zip(others).map(|(from, to)| Move { group: GroupId::ZERO, from, to })
+}
+
+/// The groups that each host is to hold.
+struct Draft<'a> {
+    map: &'a Map,
+    held: BTreeMap<NodeId, BTreeSet<GroupId>>,
+}
+
+impl<'a> Draft<'a> {
+    fn of(map: &'a Map) -> Self {
+        let mut held: BTreeMap<_, _> = map.hosts().map(|host| (host, BTreeSet::new())).collect();
+        for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
+            for host in placement.hosts() {
+                held.entry(*host).or_default().insert(group);
+            }
+        }
+        Self { map, held }
+    }
+
+    fn load(&self, host: NodeId) -> usize {
+        self.held.get(&host).map_or(0, BTreeSet::len)
+    }
+
+    fn holds(&self, host: NodeId, group: GroupId) -> bool {
+        self.held.get(&host).is_some_and(|held| held.contains(&group))
+    }
+
+    fn movable(&self, host: NodeId) -> impl Iterator<Item = GroupId> + '_ {
+        let held = self.held.get(&host).into_iter().flatten().copied();
+        held.filter(|group| self.map.stage(*group) != Some(Stage::Founding))
+    }
+
+    fn shift(&mut self, Move { group, from, to }: Move) {
+        self.held.entry(from).or_default().remove(&group);
+        self.held.entry(to).or_default().insert(group);
+    }
+
+    fn drain(&mut self) {
+        let map = self.map;
+        for from in map.hosts().filter(|host| map.is_draining(*host)) {
+            for group in self.movable(from).collect::<Vec<_>>() {
+                let free = map.active_hosts().filter(|host| !self.holds(*host, group));
+                if let Some(to) = free.min_by_key(|host| self.load(*host)) {
+                    self.shift(Move { group, from, to });
+                }
+            }
+        }
+    }
+
+    /// Moves one replica from a host with many to the one with the fewest. The sum of the squared loads falls each time, so this ends.
+    fn even_out(&mut self) -> bool {
+        let mut hosts: Vec<NodeId> = self.map.active_hosts().collect();
+        hosts.sort_by_key(|host| Reverse(self.load(*host)));
+        let Some(&to) = hosts.last() else { return false };
+        let mut fuller = hosts.into_iter().take_while(|from| self.load(*from) > self.load(to) + 1);
+        let found = fuller.find_map(|from| {
+            let group = self.movable(from).find(|group| !self.holds(to, *group))?;
+            Some(Move { group, from, to })
+        });
+        found.map(|step| self.shift(step)).is_some()
+    }
+}
+
+impl fmt::Display for Move {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.group {
+            GroupId::ZERO => f.write_str("a vote on the map")?,
+            group => write!(f, "group {group}")?,
+        }
+        write!(f, " moves from host {} to host {}", self.from, self.to)
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.moves.is_empty() {
+            return f.write_str("nothing has to move");
+        }
+        self.moves.iter().try_for_each(|step| writeln!(f, "{step}"))?;
+        let load =
+            |(host, (before, after)): (&NodeId, &(usize, usize))| format!("host {host} {before} -> {after}");
+        write!(f, "replicas: {}", self.loads.iter().map(load).collect::<Vec<_>>().join(", "))
+    }
+}

@@ -1,0 +1,212 @@
+//! [`Router`]: finds the partition of a request, and a replica that takes it.
+//!
+//! It trusts no map: a group that does not serve the keys says so, and has done nothing. Only what certainly did not happen is tried again.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::{GroupId, NodeId, Payload, Time};
+use futures::future::pending;
+
+use crate::error::Error;
+use crate::exchange::message::Kind;
+use crate::map::placement::{Placement, Stage};
+use crate::map::{Map, MapEntry};
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::request::{Reply, Request};
+use crate::site::Site;
+use crate::timer::{sleep, unless};
+
+/// The first pause between two attempts. It doubles, up to a quarter of the timeout of a probe.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+type Attempt<T> = Result<Reply<T>, Error>;
+
+pub(crate) struct Router<S: Partition> {
+    pub(crate) site: Arc<Site<S>>,
+    /// The leaders that other hosts have named, for groups without a replica here.
+    leaders: Mutex<BTreeMap<GroupId, NodeId>>,
+    /// Held while a map is fetched, so that many requests cause one fetch. It counts the fetches.
+    fetching: tokio::sync::Mutex<usize>,
+}
+
+impl<S: Partition> Router<S> {
+    pub(crate) fn new(site: Arc<Site<S>>) -> Self {
+        Self { site, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
+    }
+
+    /// Has the request of these bytes carried out by the partition of its keys.
+    pub(crate) async fn route<R: Request<S>>(&self, bytes: Bytes) -> Result<R::Output, Error> {
+        let site = &*self.site;
+        let (deadline, mut pause) = (site.after(site.config.request_deadline), PAUSE_MIN);
+        loop {
+            let map = site.known_map(deadline).await?;
+            let obstacle = match self.attempt::<R>(&map, &bytes, deadline).await {
+                Ok(Reply::Done(output)) => return Ok(output),
+                Ok(_) => Error::unavailable("the partition is being founded or split"),
+                Err(obstacle) if may_be_repeated(&obstacle) => obstacle,
+                Err(error) => return Err(error),
+            };
+            Box::pin(self.wait_for_newer(&map, deadline.min(site.after(pause)))).await?;
+            if site.clock.now() >= deadline {
+                return Err(obstacle);
+            }
+            pause = (pause * 2).min(site.config.probe_timeout / 4);
+        }
+    }
+
+    async fn attempt<R: Request<S>>(&self, map: &Map, bytes: &Bytes, deadline: Time) -> Attempt<R::Output> {
+        let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
+        let partition = request.partition(map).ok_or_else(|| Error::refused("the request names no key"))?;
+        if !request.is_within(&partition.span) {
+            return Err(Error::Apart);
+        }
+        let heir = heir_of(partition, &request);
+        let reply = self.ask(map, partition.group, request, bytes, deadline).await?;
+        // The new group of a split serves as soon as it has the half, which the map learns later.
+        let Some(heir) = heir.filter(|_| matches!(reply, Reply::Elsewhere)) else { return Ok(reply) };
+        let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
+        Box::pin(self.ask(map, heir, request, bytes, deadline)).await
+    }
+
+    /// Asks the replicas of a group in turn, until one takes the request. `bytes` are those of `request`.
+    pub(crate) async fn ask<R: Request<S>>(
+        &self,
+        map: &Map,
+        group: GroupId,
+        request: R,
+        bytes: &Bytes,
+        deadline: Time,
+    ) -> Attempt<R::Output> {
+        let site = &*self.site;
+        let placement = map.placement(group).filter(|placement| placement.stage != Stage::Founding);
+        let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
+        // A replica that answers without a leader may be too far behind to know that its group has opened.
+        let is_stale = !request.needs_leader();
+        let asks_next = move |outcome: &Attempt<R::Output>| match outcome {
+            Ok(reply) => is_stale && matches!(reply, Reply::Elsewhere),
+            Err(error) => matches!(error, Error::Unavailable { .. }),
+        };
+        let mut outcome = Ok(Reply::Elsewhere);
+        if placement.is_settled_on(site.id) {
+            outcome = site.execute(group, request).await;
+            if !asks_next(&outcome) {
+                return outcome;
+            }
+        }
+        for host in self.others(group, placement) {
+            if site.clock.now() >= deadline {
+                break;
+            }
+            outcome = Box::pin(self.ask_host::<R>(host, group, bytes, deadline)).await;
+            if !asks_next(&outcome) {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// The hosts to ask, the most promising first; this one only while its replica is on its way in or out.
+    fn others(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
+        let site = &*self.site;
+        let leader = site.leader_of(group).or_else(|| self.leaders().get(&group).copied());
+        let others = placement.replicas().filter(|host| *host != site.id || !placement.is_settled_on(*host));
+        let mut others: Vec<NodeId> = others.collect();
+        others.sort_by_cached_key(|host| {
+            let is_joining = placement.joining().contains(host);
+            (
+                site.exchange.is_suspected(*host),
+                is_joining,
+                !placement.is_settled_on(*host),
+                Some(*host) != leader,
+            )
+        });
+        others
+    }
+
+    async fn ask_host<R: Request<S>>(
+        &self,
+        host: NodeId,
+        group: GroupId,
+        bytes: &Bytes,
+        deadline: Time,
+    ) -> Attempt<R::Output> {
+        let (site, exchange) = (&*self.site, &self.site.exchange);
+        if host == site.id {
+            let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
+            return site.execute(group, request).await;
+        }
+        // A command that is sent to a dead host has an unknown outcome, so the host is asked first whether it lives.
+        let to = match exchange.recently_heard(host) {
+            Some(life) => life,
+            None => exchange.probe(host, group).await?.0,
+        };
+        let answer = if R::IS_COMMAND {
+            exchange.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
+        } else {
+            let call = exchange.call(host, Kind::Query(group), bytes.clone(), deadline);
+            let answer = unless(self.silence_of(host, group), call).await;
+            answer.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
+        };
+        if let Some(leader) = answer.leader {
+            self.leaders().insert(group, leader);
+        }
+        Reply::decode(answer.outcome?).map_err(|error| {
+            Error::unanswerable(R::IS_COMMAND, format!("the answer of host {host} does not decode: {error}"))
+        })
+    }
+
+    async fn silence_of(&self, host: NodeId, group: GroupId) {
+        loop {
+            sleep(&*self.site.clock, self.site.config.probe_timeout).await;
+            if self.site.exchange.probe(host, group).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until there is a newer map, or until then. This host may be cut off from the map's leader, so it asks another host, too.
+    async fn wait_for_newer(&self, map: &Map, until: Time) -> Result<(), Error> {
+        let fetch = async {
+            self.fetch_newer(map).await;
+            pending::<()>().await;
+        };
+        let newer = self.site.map_where(until, |newer| newer.epoch() > map.epoch());
+        unless(fetch, newer).await.transpose().map(drop)
+    }
+
+    async fn fetch_newer(&self, map: &Map) {
+        let site = &*self.site;
+        let Ok(mut fetches) = self.fetching.try_lock() else { return };
+        let others: Vec<NodeId> = map.hosts().filter(|host| *host != site.id).collect();
+        *fetches = fetches.wrapping_add(1);
+        let Some(host) = fetches.checked_rem(others.len()).map(|turn| others[turn]) else { return };
+        let (kind, deadline) = (Kind::Map { newer_than: map.epoch() }, site.after(site.config.probe_timeout));
+        if let Ok(answer) = site.exchange.call(host, kind, Bytes::new(), deadline).await
+            && let Ok(Ok(Some(newer))) = answer.outcome.map(Option::<Map>::decode)
+        {
+            site.latest.offer(Arc::new(newer));
+        }
+    }
+
+    fn leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, NodeId>> {
+        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn may_be_repeated(error: &Error) -> bool {
+    if mutated("router/unknown-outcome-repeated") {
+        return matches!(error, Error::Unavailable { .. } | Error::OutcomeUnknown { .. });
+    }
+    matches!(error, Error::Unavailable { .. })
+}
+
+/// The group that a split under way gives all keys of the request to.
+fn heir_of<S: Partition>(partition: &MapEntry, request: &impl Request<S>) -> Option<GroupId> {
+    let split = partition.split.as_ref()?;
+    let (_, upper) = partition.span.cut(&split.at)?;
+    request.is_within(&upper).then_some(split.group)
+}

@@ -1,0 +1,150 @@
+//! [`Server`]: the task that takes all frames of the channel. It hands answers to their calls, and carries out the calls of other hosts.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use consensus_api::{Arrival, Frame, GroupId, NodeId, Payload};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+
+use crate::error::Error;
+use crate::exchange::Answer;
+use crate::exchange::ledger::{Admission, Ledger};
+use crate::exchange::message::{CallId, Head, Kind, Life};
+use crate::map::Map;
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::request::{Order, Question, Request, behind};
+use crate::site::Site;
+
+/// What a call takes of the budget beside its body.
+const CALL_BYTES: usize = 1024;
+
+#[derive(Clone, Copy)]
+struct Call {
+    from: NodeId,
+    id: CallId,
+    kind: Kind,
+    /// The life of this host.
+    life: Life,
+}
+
+/// A call that has ended, what it took of the budget, and its outcome.
+type Ended = (Call, usize, Result<Bytes, Error>);
+
+pub(crate) struct Server<S: Partition> {
+    site: Arc<Site<S>>,
+    ledger: Ledger,
+    running: FuturesUnordered<BoxFuture<'static, Ended>>,
+    running_bytes: usize,
+}
+
+impl<S: Partition> Server<S> {
+    pub(crate) fn new(site: Arc<Site<S>>) -> Self {
+        Self { site, ledger: Ledger::default(), running: FuturesUnordered::new(), running_bytes: 0 }
+    }
+
+    pub(crate) async fn run(mut self) {
+        loop {
+            poll_fn(|cx| {
+                while let Poll::Ready(Some((call, bytes, outcome))) = self.running.poll_next_unpin(cx) {
+                    self.running_bytes -= bytes;
+                    self.answer(call, outcome);
+                }
+                self.site.exchange.poll_arrival(cx).map(|arrival| self.take(arrival))
+            })
+            .await;
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    fn take(&mut self, arrival: Arrival) {
+        let (Arrival::Frame { from, frame }, Some(life)) = (arrival, self.site.exchange.life()) else {
+            return;
+        };
+        match Head::of(&frame) {
+            Some(Head::Call { id, floor, kind }) => {
+                self.serve(Call { from, id, kind, life }, floor, frame.body)
+            }
+            Some(Head::Answer { id, life, leader, outcome }) => {
+                let outcome = outcome.map(|()| frame.body);
+                self.site.exchange.answered(from, id, Answer { life, leader, outcome });
+            }
+            None => tracing::debug!("host {from} has sent a frame that these partitions cannot read"),
+        }
+    }
+
+    fn serve(&mut self, call: Call, floor: u64, body: Bytes) {
+        match call.kind {
+            Kind::Probe(group) => self.answer(call, encoded(&self.site.presence(group), false)),
+            Kind::Map { newer_than } => {
+                let map = self.site.latest.get();
+                let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
+                self.answer(call, encoded(&newer, false));
+            }
+            Kind::Query(group) => self.begin::<Question<S::Query>>(call, group, body),
+            Kind::Command { group, to } => {
+                let mut is_for_this_life = to == call.life;
+                is_for_this_life |= mutated("server/earlier-life-forgotten");
+                if !is_for_this_life {
+                    // The earlier life may have had the same frame.
+                    let reason = format!("host {} has restarted", self.site.id);
+                    return self.answer(call, Err(Error::unknown(reason)));
+                }
+                match self.ledger.admit(call.from, call.id, floor) {
+                    Admission::New => self.begin::<Order<S::Command>>(call, group, body),
+                    Admission::Answered(answer) => self.send(call, answer),
+                    Admission::Ignored => {}
+                }
+            }
+        }
+    }
+
+    fn begin<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
+        let (site, bytes) = (self.site.clone(), CALL_BYTES + body.len());
+        if self.running_bytes > 0 && self.running_bytes + bytes > site.config.served_bytes_max {
+            return self.answer(call, Err(Error::unavailable(format!("host {} is busy", site.id))));
+        }
+        let outcome = async move {
+            let request = R::decode(body).map_err(Error::unreadable)?;
+            encoded(&site.execute(group, request).await?, R::IS_COMMAND)
+        };
+        self.running_bytes += bytes;
+        self.running.push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
+    }
+
+    fn answer(&mut self, call: Call, outcome: Result<Bytes, Error>) {
+        let Call { from, id, kind, life } = call;
+        let leader = match kind {
+            Kind::Query(group) | Kind::Command { group, .. } => self.site.leader_of(group),
+            Kind::Probe(_) | Kind::Map { .. } => None,
+        };
+        let frame_of = |outcome, body| Head::Answer { id, life, leader, outcome }.frame(body);
+        let mut frame = match outcome {
+            Ok(body) => frame_of(Ok(()), body),
+            Err(error) => frame_of(Err(error), Bytes::new()),
+        };
+        let (bytes, bytes_max) = (frame.len(), self.site.exchange.frame_bytes_max());
+        if bytes > bytes_max {
+            let reason = format!("the answer takes {bytes} bytes, and a frame has room for {bytes_max}");
+            frame = frame_of(Err(Error::unanswerable(kind.is_command(), reason)), Bytes::new());
+        }
+        if kind.is_command() {
+            self.ledger.answered(from, id, &frame);
+        }
+        self.send(call, frame);
+    }
+
+    fn send(&self, call: Call, answer: Frame) {
+        // If it is lost, the caller asks again.
+        let _ = self.site.exchange.send(call.from, call.kind.lane(), answer);
+    }
+}
+
+fn encoded(answer: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
+    let unsendable = |error| Error::unanswerable(is_command, format!("the answer has no byte form: {error}"));
+    behind(&[], answer).map_err(unsendable)
+}

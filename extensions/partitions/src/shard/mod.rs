@@ -1,0 +1,120 @@
+//! [`Shard`]: the state machine of a partition's group. It holds the user's, and decides by its own log which keys that is asked about.
+//!
+//! A key is served by one group at most, whatever any map says: a group gets keys only when it opens, a new one opens only with what an
+//! old one has sealed, and sealed keys are never served by the old one again.
+
+pub(crate) mod handover;
+pub(crate) mod request;
+mod snapshot;
+
+use std::io::Read;
+use std::sync::Arc;
+
+use consensus_api::{ApplyContext, Failure, GroupId, StateMachine};
+
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::handover::{Incoming, Progress};
+use crate::shard::request::{Content, Order, Question, Reply};
+use crate::shard::snapshot::ShardSnapshot;
+use crate::span::Span;
+
+/// Makes a state machine without keys.
+pub(crate) type Factory<S> = Arc<dyn Fn() -> S + Send + Sync>;
+
+pub(crate) struct Shard<S> {
+    /// The keys that it serves; `None` until it opens.
+    span: Option<Span>,
+    state: S,
+    /// The half that it has sealed, until this group has taken it over.
+    outgoing: Option<(GroupId, S)>,
+    /// What it has of the half that it is to open with.
+    incoming: Option<Incoming>,
+    /// The version of the user's state machine that the members have agreed on.
+    version: u32,
+    factory: Factory<S>,
+}
+
+impl<S: Partition> Shard<S> {
+    pub(crate) fn new(factory: Factory<S>) -> Self {
+        Self { span: None, state: factory(), outgoing: None, incoming: None, version: 0, factory }
+    }
+
+    pub(crate) const fn span(&self) -> Option<&Span> {
+        self.span.as_ref()
+    }
+
+    pub(crate) fn answer(&self, question: Question<S::Query>) -> Reply<S::Answer> {
+        let mut is_served = self.span().is_some_and(|span| question.is_within::<S>(span));
+        is_served |= mutated("shard/reads-any-key");
+        if is_served { Reply::Done(self.state.query(question.query)) } else { Reply::Elsewhere }
+    }
+}
+
+impl<S: Partition> StateMachine for Shard<S> {
+    type Command = Order<S::Command>;
+    type Response = Reply<S::Response>;
+    type Snapshot = ShardSnapshot<S::Snapshot>;
+
+    /// The node calls [`try_apply`](Self::try_apply) instead.
+    fn apply(&mut self, at: ApplyContext, order: Self::Command) -> Self::Response {
+        self.try_apply(at, order).unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
+    }
+
+    fn try_apply(&mut self, at: ApplyContext, order: Self::Command) -> Result<Self::Response, Failure> {
+        let command = match order.content {
+            Content::Command(command) => command,
+            Content::Step(step) => return Ok(Reply::Step(self.step(step))),
+        };
+        let mut is_served = self.span().is_some_and(|span| span.contains_all(S::keys(&command)));
+        is_served |= mutated("shard/writes-any-key");
+        if is_served { self.state.try_apply(at, command).map(Reply::Done) } else { Ok(Reply::Elsewhere) }
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        self.snapshot_at(self.version)
+    }
+
+    fn snapshot_at(&self, version: u32) -> Self::Snapshot {
+        ShardSnapshot::of(self, version)
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.restore_at(self.version, from)
+    }
+
+    fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        snapshot::restore(self, version, from)
+    }
+
+    fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        snapshot::proofread::<S>(version, from)
+    }
+
+    fn may_block(&self) -> bool {
+        self.state.may_block()
+    }
+
+    fn machine_version(&self) -> u32 {
+        self.state.machine_version()
+    }
+
+    fn version_needed(order: &Self::Command) -> u32 {
+        match &order.content {
+            Content::Command(command) => S::version_needed(command),
+            Content::Step(step) => step.version_needed(),
+        }
+    }
+
+    fn version_agreed(&mut self, version: u32) {
+        self.version = version;
+        self.state.version_agreed(version);
+        if let Some((_, half)) = &mut self.outgoing {
+            half.version_agreed(version);
+        }
+    }
+
+    fn digest(&self) -> Option<u64> {
+        self.state.digest()
+    }
+}

@@ -1,0 +1,213 @@
+//! What a [`Shard`] is asked, and what it answers. The user's part keeps its own byte form, behind a short header.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::{Form, Index, Payload, PayloadError};
+use node::{Node, ReadLevel};
+
+use crate::error::Error;
+use crate::map::{Map, MapEntry};
+use crate::partition::Partition;
+use crate::shard::Shard;
+use crate::shard::handover::{Progress, Step};
+use crate::span::Span;
+
+const USER: u8 = 0;
+const STEP: u8 = 1;
+const ELSEWHERE: u8 = 2;
+
+/// A command or a query, as the router and the replicas see it.
+pub(crate) trait Request<S: Partition>: Payload {
+    type Output: Payload;
+
+    /// Whether it must not be carried out twice.
+    const IS_COMMAND: bool;
+
+    /// The partition of its first key; `None` if it has no key.
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
+
+    fn is_within(&self, span: &Span) -> bool;
+
+    fn needs_leader(&self) -> bool;
+
+    fn execute(
+        self,
+        replica: &Node<Shard<S>>,
+    ) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
+}
+
+/// The command of a shard, with its bytes: it is encoded once, however often it is routed.
+pub(crate) struct Order<C> {
+    bytes: Bytes,
+    pub(super) content: Content<C>,
+}
+
+pub(super) enum Content<C> {
+    Command(C),
+    Step(Step),
+}
+
+pub(crate) fn command_bytes(command: &impl Payload) -> Result<Bytes, PayloadError> {
+    behind(&[USER], command)
+}
+
+pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
+    behind(&[STEP], step)
+}
+
+/// With a span, the query is about all of that and not about its keys.
+pub(crate) fn query_bytes(
+    query: &impl Payload,
+    span: Option<&Span>,
+    is_stale: bool,
+) -> Result<Bytes, PayloadError> {
+    behind(&postcard::to_stdvec(&(is_stale, span)).map_err(|error| PayloadError(error.to_string()))?, query)
+}
+
+pub(crate) fn behind(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
+    // Most fit, and then are allocated once.
+    let mut bytes = BytesMut::with_capacity(128);
+    bytes.put_slice(header);
+    value.encode(&mut bytes)?;
+    Ok(bytes.freeze())
+}
+
+fn unknown_kind() -> PayloadError {
+    PayloadError("it is of no kind that partitions know".to_owned())
+}
+
+impl<C: Payload> Payload for Order<C> {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        out.put_slice(&self.bytes);
+        Ok(())
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        let content = match bytes.first() {
+            Some(&USER) => Content::Command(C::decode(bytes.slice(1..))?),
+            Some(&STEP) => Content::Step(Step::decode(bytes.slice(1..))?),
+            _ => return Err(unknown_kind()),
+        };
+        Ok(Self { bytes, content })
+    }
+
+    /// It was decoded from them, so they need no check.
+    fn into_bytes(self) -> Result<Bytes, PayloadError> {
+        Ok(self.bytes)
+    }
+
+    fn form() -> Form {
+        C::form()
+    }
+}
+
+impl<S: Partition> Request<S> for Order<S::Command> {
+    type Output = S::Response;
+
+    const IS_COMMAND: bool = true;
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        let Content::Command(command) = &self.content else { return None };
+        map.partition_of(S::keys(command).into_iter().next()?.as_ref())
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        matches!(&self.content, Content::Command(command) if span.contains_all(S::keys(command)))
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Response>, Error> {
+        Ok(replica.propose(self).await?)
+    }
+}
+
+/// A query, and how it is to be answered.
+pub(crate) struct Question<Q> {
+    is_stale: bool,
+    span: Option<Span>,
+    pub(super) query: Q,
+}
+
+impl<Q> Question<Q> {
+    pub(super) fn is_within<S: Partition<Query = Q>>(&self, served: &Span) -> bool {
+        self.span.as_ref().is_none_or(|span| served.covers(span))
+            && served.contains_all(S::query_keys(&self.query))
+    }
+}
+
+impl<Q: Payload> Payload for Question<Q> {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        out.put(query_bytes(&self.query, self.span.as_ref(), self.is_stale)?);
+        Ok(())
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        let ((is_stale, span), rest) =
+            postcard::take_from_bytes(&bytes).map_err(|error| PayloadError(error.to_string()))?;
+        Ok(Self { is_stale, span, query: Q::decode(bytes.slice(bytes.len() - rest.len()..))? })
+    }
+}
+
+impl<S: Partition> Request<S> for Question<S::Query> {
+    type Output = S::Answer;
+
+    const IS_COMMAND: bool = false;
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        match &self.span {
+            Some(span) => map.partition_at(span),
+            None => map.partition_of(S::query_keys(&self.query).into_iter().next()?.as_ref()),
+        }
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        self.is_within::<S>(span)
+    }
+
+    fn needs_leader(&self) -> bool {
+        !self.is_stale
+    }
+
+    async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Answer>, Error> {
+        let level = if self.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
+        Ok(replica.read_at(level, move |shard| shard.answer(self)).await?)
+    }
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Reply<T> {
+    Done(T),
+    Step(Progress),
+    /// The group does not serve all of these keys, and has done nothing.
+    Elsewhere,
+}
+
+impl<T: Payload> Payload for Reply<T> {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        match self {
+            Self::Done(answer) => {
+                out.put_u8(USER);
+                answer.encode(out)
+            }
+            Self::Step(progress) => {
+                out.put_u8(STEP);
+                progress.encode(out)
+            }
+            Self::Elsewhere => {
+                out.put_u8(ELSEWHERE);
+                Ok(())
+            }
+        }
+    }
+
+    fn decode(mut bytes: Bytes) -> Result<Self, PayloadError> {
+        match bytes.try_get_u8() {
+            Ok(USER) => T::decode(bytes).map(Self::Done),
+            Ok(STEP) => Progress::decode(bytes).map(Self::Step),
+            Ok(ELSEWHERE) if bytes.is_empty() => Ok(Self::Elsewhere),
+            _ => Err(unknown_kind()),
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! [`Site`]: what router, server, keeper and steward of one host share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::time::Duration;
+
+use consensus_api::{Clock, GroupId, Index, NodeId, Time};
+use futures::future::join_all;
+use node::Node;
+
+use crate::config::PartitionsConfig;
+use crate::error::Error;
+use crate::exchange::Exchange;
+use crate::exchange::message::Presence;
+use crate::map::Map;
+use crate::map::change::Change;
+use crate::map::machine::{LatestMap, MapMachine};
+use crate::partition::Partition;
+use crate::shard::Shard;
+use crate::shard::request::{Reply, Request};
+use crate::timer::{sleep_until, unless};
+
+pub(crate) type Replicas<S> = BTreeMap<GroupId, Node<Shard<S>>>;
+
+pub(crate) struct Site<S: Partition> {
+    pub(crate) id: NodeId,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) config: PartitionsConfig,
+    /// This host's replica of group 0.
+    pub(crate) core: Node<MapMachine>,
+    pub(crate) latest: Arc<LatestMap>,
+    pub(crate) exchange: Exchange,
+    pub(crate) replicas: RwLock<Replicas<S>>,
+    pub(crate) is_stopped: AtomicBool,
+}
+
+impl<S: Partition> Site<S> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<Node<Shard<S>>> {
+        self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+    }
+
+    pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas<S>> {
+        self.replicas.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The leader of a group, as this host's replica of it knows.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        if group == GroupId::ZERO { self.core.known_leader() } else { self.replica(group)?.known_leader() }
+    }
+
+    pub(crate) fn leads(&self, group: GroupId) -> bool {
+        self.leader_of(group) == Some(self.id)
+    }
+
+    pub(crate) fn presence(&self, group: GroupId) -> Presence {
+        match self.replica(group).map(|replica| replica.status()) {
+            Some(status) if status.stopped.is_some() => Presence::Absent,
+            Some(status) if status.applied == Index::ZERO => Presence::Waiting,
+            Some(_) => Presence::Begun,
+            None => Presence::Absent,
+        }
+    }
+
+    /// What a host, this one or another, has of a group; `None` if it does not answer.
+    pub(crate) async fn presence_at(&self, host: NodeId, group: GroupId) -> Option<Presence> {
+        if host == self.id {
+            return Some(self.presence(group));
+        }
+        self.exchange.probe(host, group).await.ok().map(|(_, presence)| presence)
+    }
+
+    /// Those of these hosts that answer.
+    pub(crate) async fn living(&self, hosts: &[NodeId]) -> Vec<NodeId> {
+        let answers = join_all(hosts.iter().map(|host| self.presence_at(*host, GroupId::ZERO))).await;
+        hosts.iter().zip(answers).filter_map(|(host, answer)| answer.map(|_| *host)).collect()
+    }
+
+    /// Carries out a request on this host's replica. One without a leader says so at once, for another may have one.
+    pub(crate) async fn execute<R: Request<S>>(
+        &self,
+        group: GroupId,
+        request: R,
+    ) -> Result<Reply<R::Output>, Error> {
+        let lacks = |what| Error::unavailable(format!("host {} has no {what} of group {group}", self.id));
+        let replica = self.replica(group).ok_or_else(|| lacks("replica"))?;
+        if request.needs_leader() && replica.known_leader().is_none() {
+            return Err(lacks("leader"));
+        }
+        request.execute(&replica).await
+    }
+
+    /// A map with every change that was made before this call.
+    pub(crate) async fn current_map(&self) -> Result<Arc<Map>, Error> {
+        self.core.read(|_| ()).await?;
+        Ok(self.latest.get())
+    }
+
+    pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
+        self.core.propose(change).await?
+    }
+
+    /// The first map that fulfils the condition, once this host takes part; `None` at the deadline.
+    pub(crate) async fn map_where(
+        &self,
+        deadline: Time,
+        holds: impl Fn(&Map) -> bool,
+    ) -> Result<Option<Arc<Map>>, Error> {
+        loop {
+            let changed = self.latest.changed();
+            if self.is_stopped.load(Ordering::Acquire) {
+                return Err(Error::Stopped);
+            }
+            // The life is read first: a map that is read afterwards is no older than this start.
+            if let Some(map) = self.exchange.life().map(|_| self.latest.get()).filter(|map| holds(map)) {
+                return Ok(Some(map));
+            }
+            if self.clock.now() >= deadline {
+                return Ok(None);
+            }
+            unless(sleep_until(&*self.clock, deadline), changed).await;
+        }
+    }
+
+    /// The newest map that this host has seen, as soon as there is one.
+    pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
+        let map = self.map_where(deadline, |map| !map.partitions().is_empty()).await?;
+        map.ok_or_else(|| {
+            let why = self.core.status().why_no_leader().unwrap_or_else(|| "it is on its way".to_owned());
+            Error::unavailable(format!("host {} has not reached the map since its start: {why}", self.id))
+        })
+    }
+
+    pub(crate) fn after(&self, time: Duration) -> Time {
+        self.clock.now() + time
+    }
+
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Release);
+        self.latest.wake();
+    }
+}

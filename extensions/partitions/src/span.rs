@@ -1,0 +1,120 @@
+//! [`Span`]: the keys of a partition, by their order or by their hash.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::key::{Key, KeyRange};
+
+/// The keys of a partition.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Span {
+    /// The keys of a range. *Patterns of Distributed Systems*, "Key-Range Partitions".
+    Range(KeyRange),
+    /// The keys whose [`stable_hash`], divided by `count`, leaves `index`. *Patterns of Distributed Systems*, "Fixed Partitions".
+    Slot {
+        /// Which of the partitions it is, from 0.
+        index: u32,
+        /// How many there are.
+        count: u32,
+    },
+}
+
+impl Span {
+    /// Whether the key is one of them.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Range(range) => range.contains(key),
+            Self::Slot { index, count } => slot_of(key, *count) == Some(*index),
+        }
+    }
+
+    /// The range, unless keys are partitioned by their hash.
+    pub const fn range(&self) -> Option<&KeyRange> {
+        match self {
+            Self::Range(range) => Some(range),
+            Self::Slot { .. } => None,
+        }
+    }
+
+    pub(crate) fn contains_all(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
+        keys.into_iter().all(|key| self.contains(key.as_ref()))
+    }
+
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Range(range), Self::Range(other)) => range.intersection(other) == *other,
+            _ => self == other,
+        }
+    }
+
+    /// The keys below `at` and the others; `None` unless it is a range with keys on both sides.
+    pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
+        let (lower, upper) = self.range()?.cut(at)?;
+        Some((Self::Range(lower), Self::Range(upper)))
+    }
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Range(range) => range.fmt(f),
+            Self::Slot { index, count } => write!(f, "slot {index} of {count}"),
+        }
+    }
+}
+
+/// The hash that assigns keys to fixed partitions. Stored data depends on it, so it is the same on every machine and in every version:
+/// FNV-1a with 64 bits, then the finalizer of SplitMix64, because the low bits of FNV depend on the low bits of the key alone.
+pub fn stable_hash(key: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    let hash = key.iter().fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ (hash >> 31)
+}
+
+pub(crate) fn slot_of(key: &[u8], count: u32) -> Option<u32> {
+    stable_hash(key).checked_rem(u64::from(count)).map(|slot| slot as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers come from another implementation.
+    #[test]
+    fn the_hash_never_changes() {
+        assert_eq!(stable_hash(b""), 0xf52a_15e9_a9b5_e89b);
+        assert_eq!(stable_hash(b"a"), 0x02c0_bdbf_4814_20f8);
+        assert_eq!(stable_hash(b"account/17"), 0x44a6_0834_d0be_6d0f);
+        assert_eq!(stable_hash(b"\xff\x00\x80"), 0x3860_53f1_efb4_a7f5);
+    }
+
+    #[test]
+    fn keys_that_differ_in_their_high_bits_alone_spread_evenly() {
+        let mut counts = [0; 16];
+        for number in 0..4096_u32 {
+            let key = [8, 4, 0].map(|shift| (number >> shift << 4) as u8);
+            counts[slot_of(&key, 16).unwrap() as usize] += 1;
+        }
+        assert!(counts.iter().all(|count| (192..320).contains(count)), "{counts:?}");
+    }
+
+    #[test]
+    fn a_range_has_its_start_and_not_its_end_and_is_cut_only_within() {
+        let span = Span::Range(KeyRange::new("g", "p"));
+        assert_eq!(
+            ["f", "g", "o~", "p"].map(|key| span.contains(key.as_bytes())),
+            [false, true, true, false]
+        );
+        assert_eq!(["f", "g", "p"].map(|at| span.cut(&at.into())), [None, None, None]);
+        let (lower, upper) = span.cut(&"k".into()).unwrap();
+        assert_eq!(format!("{lower} {upper}"), r#""g".."k" "k".."p""#);
+        assert!(
+            span.covers(&upper)
+                && !upper.covers(&span)
+                && !span.covers(&Span::Range(KeyRange::starting_at("k")))
+        );
+    }
+}

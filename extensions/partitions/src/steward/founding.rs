@@ -1,0 +1,48 @@
+//! New groups. One begins only when all its founders have met, so it is given no keys before each of them has its first entry.
+
+use consensus_api::GroupId;
+use futures::future::join_all;
+
+use crate::error::Error;
+use crate::exchange::message::Presence;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+use crate::partition::Partition;
+use crate::shard::handover::Step;
+use crate::site::Site;
+use crate::steward::take_step;
+
+/// A founder that has not begun needs an answer from every other. If one of those then died, the group would have lost two.
+pub(super) async fn report<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
+    let map = site.latest.get();
+    let Some(placement) = map.placement(group) else { return Ok(()) };
+    if site.presence(group) != Presence::Begun {
+        take_step(site, group, Step::Mark).await?;
+    }
+    let answers = join_all(placement.founders().into_iter().map(|host| site.presence_at(host, group))).await;
+    if answers.into_iter().all(|presence| presence == Some(Presence::Begun)) {
+        site.change(Change::Founded(group)).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn replace<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
+    let map = site.latest.get();
+    let Some(placement) = map.placement(group) else { return Ok(()) };
+    let founders = site.living(placement.hosts()).await;
+    if placement.founders().iter().all(|founder| founders.contains(founder)) {
+        return Ok(());
+    }
+    if !placement.is_majority(&founders) {
+        return Err(Error::unavailable(format!("no majority of the hosts of group {group} answers")));
+    }
+    site.change(Change::Refound { group, founders }).await
+}
+
+pub(super) async fn open<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
+    let map = site.latest.get();
+    let partition = map.partition_in(group).filter(|_| map.stage(group) == Some(Stage::Opening));
+    let Some(partition) = partition else { return Ok(()) };
+    take_step(site, group, Step::Open(partition.span.clone())).await?;
+    site.change(Change::Opened(group)).await
+}

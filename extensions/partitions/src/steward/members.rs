@@ -1,0 +1,139 @@
+//! Moves: the members of a group become those of the map, one change at a time. New replicas vote before old ones go.
+
+use consensus_api::{GroupId, Membership, NodeId, StateMachine};
+use node::Node;
+
+use crate::error::Error;
+use crate::exchange::message::Presence;
+use crate::map::Map;
+use crate::map::change::Change;
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::handover::Step;
+use crate::site::Site;
+use crate::steward::take_step;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum MemberStep {
+    Add(NodeId),
+    Promote(NodeId),
+    /// The host goes on learning the map, without a vote.
+    Demote(NodeId),
+    Remove(NodeId),
+}
+
+/// The changes that may be made next, the most urgent first. None if the members are those of the map.
+pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<MemberStep> {
+    let Some(voters) = map.placement(group).map(|placement| placement.hosts()) else { return Vec::new() };
+    let wanted: Vec<NodeId> = if group == GroupId::ZERO { map.hosts().collect() } else { voters.to_vec() };
+    let unwanted = members.learners().iter().filter(|learner| !wanted.contains(learner));
+    let mut steps: Vec<MemberStep> = unwanted.copied().map(MemberStep::Remove).collect();
+    let learning = voters.iter().filter(|host| members.learners().contains(host));
+    steps.extend(learning.copied().map(MemberStep::Promote));
+    steps.extend(wanted.iter().copied().filter(|host| !members.contains(*host)).map(MemberStep::Add));
+    if voters.iter().all(|host| members.is_voter(*host)) {
+        let leaves =
+            |host| if wanted.contains(&host) { MemberStep::Demote(host) } else { MemberStep::Remove(host) };
+        steps.extend(members.voters().iter().copied().filter(|voter| !voters.contains(voter)).map(leaves));
+    }
+    steps
+}
+
+/// Map and members are read anew before each change, so a leader that was paused makes one late change at most. The next audit undoes it.
+pub(super) async fn align<S: Partition, M: StateMachine>(
+    site: &Site<S>,
+    group: GroupId,
+    replica: &Node<M>,
+) -> Result<(), Error> {
+    while site.leads(group) {
+        let map = site.current_map().await?;
+        let members = replica.members().await?;
+        if members.is_joint() {
+            return Err(Error::unavailable("a change of members is under way"));
+        }
+        let mut steps = steps(&map, group, &members);
+        if mutated("steward/settled-at-once") {
+            steps.clear();
+        }
+        if steps.is_empty() {
+            return report(site, &map, group, replica, &members).await;
+        }
+        let step = first_possible(site, group, steps).await?;
+        change(&map, group, replica, &members, step).await?;
+    }
+    Ok(())
+}
+
+/// A host is waited for only if it runs the replica. A new host answers nobody before it has learned the map.
+async fn first_possible<S: Partition>(
+    site: &Site<S>,
+    group: GroupId,
+    steps: Vec<MemberStep>,
+) -> Result<MemberStep, Error> {
+    let mut absent = Vec::new();
+    for step in steps {
+        let host = match step {
+            MemberStep::Add(_) if group == GroupId::ZERO => return Ok(step),
+            MemberStep::Add(host) | MemberStep::Promote(host) => host,
+            MemberStep::Demote(_) | MemberStep::Remove(_) => return Ok(step),
+        };
+        match site.presence_at(host, group).await {
+            Some(presence) if presence != Presence::Absent || group == GroupId::ZERO => return Ok(step),
+            _ => absent.push(host.to_string()),
+        }
+    }
+    Err(Error::unavailable(format!("no replica of group {group} answers on host {}", absent.join(", "))))
+}
+
+async fn change<M: StateMachine>(
+    map: &Map,
+    group: GroupId,
+    replica: &Node<M>,
+    members: &Membership,
+    step: MemberStep,
+) -> Result<(), Error> {
+    match step {
+        // The members of group 0 are all hosts, so it alone has to spread their addresses.
+        MemberStep::Add(host) if group == GroupId::ZERO => {
+            replica.add_learner(host, map.address(host)).await?
+        }
+        MemberStep::Add(host) => replica.add_learner(host, "").await?,
+        MemberStep::Promote(host) => {
+            let promoted = replica.promote(host).await;
+            // The host may have removed its log since it was added. Then it is known by a log that is gone, until it is added again.
+            let has_another_log =
+                || replica.status().refused_stores.iter().any(|refusal| refusal.node == host);
+            if promoted.is_err() && has_another_log() && !replica.members().await?.is_voter(host) {
+                replica.remove(host).await?;
+            }
+            promoted?;
+        }
+        MemberStep::Demote(host) => {
+            let voters = members.voters().iter().copied().filter(|voter| *voter != host);
+            let demoted = Membership::new(voters, [], members.learners().iter().copied().chain([host]));
+            replica.change_membership(demoted.map_err(|error| Error::refused(error.to_string()))?).await?;
+        }
+        MemberStep::Remove(host) => replica.remove(host).await?,
+    }
+    Ok(())
+}
+
+/// After this report hosts remove their logs. An engine may use members that are not committed yet, so an entry behind them is, first.
+async fn report<S: Partition, M: StateMachine>(
+    site: &Site<S>,
+    map: &Map,
+    group: GroupId,
+    replica: &Node<M>,
+    members: &Membership,
+) -> Result<(), Error> {
+    let Some(placement) = map.placement(group).filter(|placement| !placement.is_settled()) else {
+        return Ok(());
+    };
+    if group != GroupId::ZERO {
+        take_step(site, group, Step::Mark).await?;
+    }
+    if replica.members().await?.has_same_members(members) {
+        site.change(Change::Settled { group, epoch: placement.epoch }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! A split, once its new group is founded: seal, carry over, release, report. At every moment the half is in the log of a group.
+
+use bytes::Bytes;
+use consensus_api::{GroupId, Payload};
+
+use crate::error::Error;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+use crate::map::{Map, Split};
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::router::Router;
+use crate::shard::handover::{Parcel, Progress, Step};
+use crate::shard::request::{Order, step_bytes};
+use crate::span::Span;
+use crate::steward::{progress_of, take_step};
+
+/// Room in a command for what goes with a piece: two keys, and some numbers.
+const PIECE_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
+
+pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) -> Result<(), Error> {
+    let (site, map) = (&*router.site, router.site.latest.get());
+    let Some(partition) = map.partition_in(group) else { return Ok(()) };
+    // A group that is being founded may still be given up, and the half with it.
+    let split = partition.split.clone().filter(|split| map.stage(split.group) == Some(Stage::Opening));
+    let Some(Split { at, group: heir }) = split else { return Ok(()) };
+    let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
+    if take_step(site, group, Step::Seal { at, to: heir }).await? == Progress::Sealed {
+        carry_over(router, group, heir, upper).await?;
+        take_step(site, group, Step::Release(heir)).await?;
+    }
+    site.change(Change::Opened(heir)).await
+}
+
+/// Returns `Ok` only once the heir has opened.
+async fn carry_over<S: Partition>(
+    router: &Router<S>,
+    group: GroupId,
+    heir: GroupId,
+    upper: Span,
+) -> Result<(), Error> {
+    let site = &*router.site;
+    let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let sealed = replica.read(move |shard| shard.sealed_for(heir)).await?;
+    let sealed =
+        sealed.map_err(|failure| Error::refused(format!("the half cannot be written: {failure}")))?;
+    let (version, bytes) = sealed.ok_or_else(|| Error::unavailable("another host has released the half"))?;
+    let parcel = Parcel::of(upper, version, &bytes);
+    let room = replica.command_bytes_max().saturating_sub(PIECE_OVERHEAD_BYTES);
+    let piece_bytes = site.config.piece_bytes_max.min(room).max(1);
+    // The first piece is empty: its answer says how far an earlier attempt has come.
+    let (mut offset, mut piece) = (0, Bytes::new());
+    while site.leads(group) {
+        let step = step_bytes(&Step::Take { parcel: parcel.clone(), offset, bytes: piece });
+        let step = step.map_err(Error::unreadable)?;
+        let order = Order::<S::Command>::decode(step.clone()).map_err(Error::unreadable)?;
+        let (map, deadline) = (site.latest.get(), site.after(site.config.request_deadline));
+        let Progress::Wants(next) = progress_of(router.ask(&map, heir, order, &step, deadline).await?)?
+        else {
+            return Ok(());
+        };
+        let start = usize::try_from(next).unwrap_or(usize::MAX).min(bytes.len());
+        (offset, piece) = (next, bytes.slice(start..bytes.len().min(start + piece_bytes)));
+    }
+    if mutated("steward/released-too-early") {
+        return Ok(());
+    }
+    Err(Error::unavailable("another host leads the group now"))
+}

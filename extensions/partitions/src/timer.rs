@@ -1,0 +1,25 @@
+//! Waiting by the host's clock, which a simulator may replace.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use consensus_api::{Clock, Time};
+use futures::future::{Either, select};
+
+pub(crate) async fn sleep_until(clock: &dyn Clock, deadline: Time) {
+    let mut timer = clock.timer();
+    poll_fn(|cx| timer.poll_until(cx, deadline)).await;
+}
+
+pub(crate) async fn sleep(clock: &dyn Clock, time: Duration) {
+    sleep_until(clock, clock.now() + time).await;
+}
+
+/// The outcome of `work`, unless `end` comes first. If both are ready, the outcome counts.
+pub(crate) async fn unless<T>(end: impl Future, work: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(work), pin!(end)).await {
+        Either::Left((outcome, _)) => Some(outcome),
+        Either::Right(_) => None,
+    }
+}
