@@ -148,7 +148,7 @@ fn in_parts_or_one_by_one_the_log_is_the_same() {
             assert!(read_all(&extents_one_by_one) == expected, "{seed} {number}");
             assert!(read_all(&extents) == expected, "{seed} {number}");
             let oldest = |extents: &Extents| {
-                extents.before(u64::MAX, u64::MAX).iter().map(|it| it.segment.header.seq).min()
+                extents.before(u64::MAX, Index::ZERO, u64::MAX).iter().map(|it| it.segment.header.seq).min()
             };
             assert_eq!(oldest(&extents), oldest(&extents_one_by_one), "{seed} {number}");
         }
