@@ -73,6 +73,14 @@ impl ElectionTimers {
         }
     }
 
+    /// Takes back [`hasten`](Self::hasten); and if this member `is_first`, hastens it as the first of the voters.
+    pub fn hasten_only_first(&mut self, now: Time, is_first: bool) {
+        (self.now, self.early) = (self.now.max(now), None);
+        if is_first {
+            self.hasten(0);
+        }
+    }
+
     /// When this member asks for votes next.
     pub fn election_due(&self) -> Time {
         self.early.map_or(self.election, |early| early.min(self.election))

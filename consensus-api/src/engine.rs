@@ -113,6 +113,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         let _ = (member, at);
     }
 
+    /// After a start, whether this member is the `first` to ask for votes, which it then does in a moment; the others wait for a whole
+    /// timeout. A host decides that, so that its groups have different leaders.
+    fn hasten_election(&mut self, now: Time, is_first: bool) {
+        let _ = (now, is_first);
+    }
+
     /// Panics unless this state is sound by itself.
     fn check(&self) -> u64;
 

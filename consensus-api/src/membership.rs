@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use thiserror::Error;
 
 use crate::{Index, NodeId, StoreId, quorum};
@@ -18,13 +19,20 @@ mod byte_form;
 /// member that returns with another store has forgotten its votes.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Membership {
-    voters: Box<[NodeId]>,
+    /// Shared, because every part of a node has a copy, and compares it with that of the engine.
+    all: Arc<Members>,
+    /// The first entry that the outgoing voters do not decide about, if the change takes effect at an index.
+    effective_from: Option<Index>,
+}
+
+/// One allocation for the usual three.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+struct Members {
+    voters: SmallVec<[NodeId; 3]>,
     outgoing: Box<[NodeId]>,
     learners: Box<[NodeId]>,
     /// Of members with known details only, in ascending order. Shared, so that a comparison with a copy is fast.
-    infos: Arc<Vec<MemberInfo>>,
-    /// The first entry that the outgoing voters do not decide about, if the change takes effect at an index.
-    effective_from: Option<Index>,
+    infos: SmallVec<[MemberInfo; 3]>,
 }
 
 /// What is known of one member.
@@ -77,7 +85,9 @@ impl Membership {
     ) -> Result<Self, MembershipError> {
         let (voters, outgoing) = (sorted(voters)?, sorted(outgoing)?);
         let learners = sorted(learners.into_iter().filter(|node| !voters.contains(node)))?;
-        Ok(Self { voters, outgoing, learners, ..Self::default() })
+        let all =
+            Members { voters: SmallVec::from_slice(&voters), outgoing, learners, infos: SmallVec::new() };
+        Ok(Self { all: Arc::new(all), effective_from: None })
     }
 
     /// Sets the address of `node`; an empty one removes it.
@@ -115,13 +125,13 @@ impl Membership {
     /// # Errors
     /// [`MembershipError`] when the node has no vote.
     pub fn with_return_of(self, voter: NodeId) -> Result<Self, MembershipError> {
-        if !self.voters.contains(&voter) {
+        if !self.all.voters.contains(&voter) {
             return Err(MembershipError("a node is to have a vote back that has none to lose"));
         }
-        let others = self.voters.iter().copied().filter(|node| *node != voter);
-        let learners = self.learners.iter().copied().chain([voter]);
+        let others = self.all.voters.iter().copied().filter(|node| *node != voter);
+        let learners = self.all.learners.iter().copied().chain([voter]);
         let mut changed =
-            Self::new(others, self.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
+            Self::new(others, self.all.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
         changed.effective_from = self.effective_from;
         changed.describe(voter, |info| info.returns = true)?;
         Ok(changed)
@@ -130,7 +140,7 @@ impl Membership {
     /// Adds the details that `other` has of these members and this membership lacks.
     #[must_use]
     pub fn with_member_info_of(mut self, other: &Self) -> Self {
-        for known in &*other.infos {
+        for known in &other.all.infos {
             // Skips nodes that are no members here.
             let _ = self.describe(known.node, |info| {
                 if info.address.is_empty() {
@@ -155,7 +165,7 @@ impl Membership {
         outgoing: impl IntoIterator<Item = NodeId>,
         effective_from: Index,
     ) -> Result<Self, MembershipError> {
-        self.outgoing = sorted(outgoing)?;
+        Arc::make_mut(&mut self.all).outgoing = sorted(outgoing)?;
         self.effective_from = Some(effective_from);
         Ok(self)
     }
@@ -163,11 +173,9 @@ impl Membership {
     /// Ends a change: removes the outgoing voters.
     #[must_use]
     pub fn without_outgoing(mut self) -> Self {
-        self.outgoing = Box::default();
-        self.effective_from = None;
-        let mut known = std::mem::take(&mut self.infos);
-        Arc::make_mut(&mut known).retain(|known| self.contains(known.node));
-        self.infos = known;
+        let Members { voters, outgoing, learners, infos } = Arc::make_mut(&mut self.all);
+        (*outgoing, self.effective_from) = (Box::default(), None);
+        infos.retain(|known| voters.contains(&known.node) || learners.contains(&known.node));
         self
     }
 
@@ -185,7 +193,7 @@ impl Membership {
         if !self.contains(node) {
             return Err(MembershipError("a node is described that is no member"));
         }
-        let infos = Arc::make_mut(&mut self.infos);
+        let Members { infos, learners, .. } = Arc::make_mut(&mut self.all);
         let found = infos.binary_search_by_key(&node, |known| known.node);
         let at = found.unwrap_or_else(|at| {
             let unknown =
@@ -194,7 +202,7 @@ impl Membership {
             at
         });
         change(&mut infos[at]);
-        infos[at].returns &= self.learners.contains(&node);
+        infos[at].returns &= learners.contains(&node);
         if infos[at].is_empty() {
             infos.remove(at);
         }
@@ -202,8 +210,8 @@ impl Membership {
     }
 
     fn info(&self, node: NodeId) -> Option<&MemberInfo> {
-        let at = self.infos.binary_search_by_key(&node, |known| known.node).ok()?;
-        Some(&self.infos[at])
+        let at = self.all.infos.binary_search_by_key(&node, |known| known.node).ok()?;
+        Some(&self.all.infos[at])
     }
 
     /// The address of `node`, if known.
@@ -230,45 +238,45 @@ impl Membership {
 
     /// The voters, in ascending order.
     pub fn voters(&self) -> &[NodeId] {
-        &self.voters
+        &self.all.voters
     }
 
     /// During a change: the voters before it. Otherwise empty.
     pub fn outgoing(&self) -> &[NodeId] {
-        &self.outgoing
+        &self.all.outgoing
     }
 
     /// The members that receive the log but do not vote. During a change also the voters that it turns into learners.
     pub fn learners(&self) -> &[NodeId] {
-        &self.learners
+        &self.all.learners
     }
 
     /// Whether a change is under way.
     pub fn is_joint(&self) -> bool {
-        !self.outgoing.is_empty()
+        !self.all.outgoing.is_empty()
     }
 
     /// Whether `node` has a vote, in the old set or the new.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.voters.contains(&node) || self.outgoing.contains(&node)
+        self.all.voters.contains(&node) || self.all.outgoing.contains(&node)
     }
 
     /// Whether `node` is a member.
     pub fn contains(&self, node: NodeId) -> bool {
-        self.is_voter(node) || self.learners.contains(&node)
+        self.is_voter(node) || self.all.learners.contains(&node)
     }
 
     /// All members, each once: voters, then outgoing voters, then learners.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let leaving = self.outgoing.iter().filter(|node| !self.voters.contains(node));
-        let learning = self.learners.iter().filter(|node| !self.outgoing.contains(node));
-        self.voters.iter().chain(leaving).chain(learning).copied()
+        let leaving = self.all.outgoing.iter().filter(|node| !self.all.voters.contains(node));
+        let learning = self.all.learners.iter().filter(|node| !self.all.outgoing.contains(node));
+        self.all.voters.iter().chain(leaving).chain(learning).copied()
     }
 
     /// Whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
     pub fn quorum_holds(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
-        quorum::majority_holds(&self.voters, &mut holds)
-            && (self.outgoing.is_empty() || quorum::majority_holds(&self.outgoing, holds))
+        quorum::majority_holds(&self.all.voters, &mut holds)
+            && (self.all.outgoing.is_empty() || quorum::majority_holds(&self.all.outgoing, holds))
     }
 
     /// The largest value that a quorum has reached. `None` without voters. `scratch` is working space.
@@ -277,16 +285,17 @@ impl Membership {
         scratch: &mut Vec<V>,
         mut reached: impl FnMut(NodeId) -> V,
     ) -> Option<V> {
-        let incoming = quorum::majority_reached(&self.voters, scratch, &mut reached)?;
-        if self.outgoing.is_empty() {
+        let incoming = quorum::majority_reached(&self.all.voters, scratch, &mut reached)?;
+        if self.all.outgoing.is_empty() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(&self.outgoing, scratch, reached)?))
+        Some(incoming.min(quorum::majority_reached(&self.all.outgoing, scratch, reached)?))
     }
 
     /// Whether both have the same voters, outgoing voters and learners, regardless of details.
     pub fn has_same_members(&self, other: &Self) -> bool {
-        (&self.voters, &self.outgoing, &self.learners) == (&other.voters, &other.outgoing, &other.learners)
+        (&self.all.voters, &self.all.outgoing, &self.all.learners)
+            == (&other.all.voters, &other.all.outgoing, &other.all.learners)
     }
 }
 

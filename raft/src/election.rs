@@ -50,7 +50,7 @@ impl Raft {
     }
 
     /// This member can reach others: if there is no leader, it need not wait for a whole timeout.
-    pub(crate) fn hasten_election(&mut self) {
+    pub(crate) fn hasten_by_place(&mut self) {
         let place = self.membership.voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
             State::Follower { following } => !following,

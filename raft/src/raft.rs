@@ -204,6 +204,11 @@ impl Engine for Raft {
         self.on_pulse(member, at);
     }
 
+    fn hasten_election(&mut self, now: Time, is_first: bool) {
+        let waits = matches!(self.state, State::Follower { following: false });
+        self.timers.hasten_only_first(now, is_first && waits);
+    }
+
     fn check(&self) -> u64 {
         invariants::check(self)
     }

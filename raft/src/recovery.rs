@@ -48,7 +48,7 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
     let mut has_leases = raft.options.lease_drift_ppm_max.is_some();
     has_leases &= !mutated("raft/lease-forgotten-in-a-crash");
     raft.timers.resume(has_leases, raft.is_only_voter());
-    raft.hasten_election();
+    raft.hasten_by_place();
     Ok(raft)
 }
 

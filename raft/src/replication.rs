@@ -157,7 +157,7 @@ impl Raft {
 
     /// This peer is reachable again: it is sent to before the next heartbeat.
     pub(crate) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
-        self.hasten_election();
+        self.hasten_by_place();
         if let Some(peer) = self.peer_mut(id)
             && let Flow::Probe { waiting } = &mut peer.flow
         {

@@ -30,3 +30,10 @@ fn an_entry_acknowledged_before_it_is_synced_is_found() {
     let (law, choices) = found.violation.expect("something counted that no disk holds");
     println!("{} states, {} choices: {law}", found.states, choices.len());
 }
+
+#[test]
+#[should_panic(expected = "a lease outlasts its leader")]
+fn a_lease_that_rests_on_pulses_is_found() {
+    mutate(Some("raft/lease-from-a-pulse"));
+    crate::rest::on_raft(3);
+}

@@ -22,18 +22,18 @@ impl Membership {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let returning: Vec<NodeId> =
-            self.infos.iter().filter(|known| known.returns).map(|known| known.node).collect();
+            self.all.infos.iter().filter(|known| known.returns).map(|known| known.node).collect();
         out.put_u8(match (self.effective_from, returning.is_empty()) {
             (None, true) => PLAIN,
             (Some(_), true) => WITH_SUCCESSORS,
             (None, false) => WITH_RETURNS,
             (Some(_), false) => WITH_BOTH,
         });
-        for set in [&self.voters, &self.outgoing, &self.learners] {
+        for set in [self.voters(), self.outgoing(), self.learners()] {
             encode_set(set, &mut out);
         }
-        out.put_u32_le(self.infos.len() as u32);
-        for known in &*self.infos {
+        out.put_u32_le(self.all.infos.len() as u32);
+        for known in &self.all.infos {
             out.put_u64_le(known.node.0);
             out.put_u128_le(known.store.0);
             out.put_u8(known.address.len() as u8);

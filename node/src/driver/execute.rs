@@ -1,6 +1,6 @@
 //! Carries out the replica's outputs: log, network, state machine, and answers to clients.
 
-use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogReader, LogStorage, Role, SendError, StateMachine, Time, Transport};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkOrder, Chunks};
@@ -52,7 +52,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         if self.replica.is_writing() {
             self.inputs.expect_log();
-            self.inputs.poll_log(&mut self.log);
+            // A leader's own write commits nothing before a follower answers. On a busy host that saves a turn.
+            self.is_log_ignored = self.replica.is_economising()
+                && self.replica.standing().role == Role::Leader
+                && self.replica.engine().membership().voters().len() > 1
+                && !self.replica.outputs().frames.is_empty();
+            if !self.is_log_ignored {
+                self.inputs.poll_log(&mut self.log);
+            }
         }
         if self.inputs.durable.is_some() {
             // The write may have taken long: what follows happens now.

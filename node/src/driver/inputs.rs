@@ -106,9 +106,6 @@ impl<S: StateMachine> Inputs<S> {
 
     /// From now on all sources wake this task.
     pub(crate) fn wakes(&mut self, task: &Waker) {
-        if self.readiness.handles.is_of(task) {
-            return;
-        }
         let Sources { handles, transport, worker, loading, chunks, log } = &mut self.readiness;
         for source in [handles, transport, worker, loading, chunks, log] {
             source.wakes(task);

@@ -19,7 +19,7 @@ pub(crate) mod timer;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use consensus_api::{
     Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
@@ -61,9 +61,13 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
     pub(crate) submission: Submission,
+    /// Until the task is woken by something else, it is not woken by the log.
+    pub(crate) is_log_ignored: bool,
     pub(crate) gathering: Gathering,
     /// Frames on their way out.
     pub(crate) frames: Vec<OutgoingFrame>,
+    /// The task that its sources wake.
+    task: Waker,
     /// Set for a group of a host.
     pub(crate) tenancy: Option<Tenancy>,
 }
@@ -122,19 +126,25 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             ticket: 0,
             stopping: None,
             submission: Submission::default(),
+            is_log_ignored: false,
             gathering: Gathering::default(),
             frames: Vec::new(),
+            task: Waker::noop().clone(),
             tenancy,
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
-        self.inputs.wakes(cx.waker());
-        self.timer.wakes(cx.waker());
+        if !self.task.will_wake(cx.waker()) {
+            self.task = cx.waker().clone();
+            self.inputs.wakes(cx.waker());
+            self.timer.wakes(cx.waker());
+        }
         if self.log.room() != Room::Ample {
             // A log without a thread of its own looks for room when it is polled.
             self.inputs.expect_log();
         }
+        self.is_log_ignored = false;
         let takes_requests = !self.gathers(cx);
         if self.submission == Submission::Postponed {
             self.submission = Submission::AtOnce;
@@ -142,18 +152,19 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let mut again = true;
         for _ in 0..ROUNDS_MAX {
             // A log that writes nothing has nothing to report, unless it waits for room.
-            let tells = self.replica.is_writing() || self.log.room() != Room::Ample;
+            let tells = self.replica.is_writing() && !self.is_log_ignored || self.log.room() != Room::Ample;
             // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
             let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
             let came = self.inputs.poll(takes_requests, transport, tells.then_some(&mut self.log));
             if !came && !again {
-                if self.replica.has_news() {
+                if self.replica.has_urgent_news() {
                     self.yield_once(cx);
                 } else if self.may_pack() {
                     return Poll::Ready(Exit::Rests);
                 }
                 return Poll::Pending;
             }
+            self.is_log_ignored = false;
             // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
             let (mut now, wall) = (self.clock.now(), self.clock.wall());
             self.take_notices(now);
@@ -176,7 +187,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             if let Some(orders) = &mut self.chunk_orders {
                 orders.close(now, |to| self.replica.is_sending_snapshot(to));
             }
-            let due = self.publisher.due().min(self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline));
+            let due = self
+                .publisher
+                .due(&self.replica)
+                .min(self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline));
             again |= self.timer.poll(self.replica.deadline().min(due));
             if self.submission == Submission::Postponed {
                 cx.waker().wake_by_ref();

@@ -51,7 +51,7 @@ impl Readiness {
     }
 
     /// Whether it wakes this task already.
-    pub(crate) fn is_of(&self, task: &Waker) -> bool {
+    fn is_of(&self, task: &Waker) -> bool {
         self.flag.task.will_wake(task)
     }
 

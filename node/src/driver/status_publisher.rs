@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use crate::cluster_version::Upgrade;
 use crate::replica::Replica;
+use crate::replica::rest::Activity;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 pub(crate) struct StatusPublisher {
@@ -56,9 +57,10 @@ impl StatusPublisher {
         Self { status, upgrade, shown: None, next, stale: false, look, connections: 0 }
     }
 
-    /// When there is something to publish.
-    pub(crate) fn due(&self) -> Time {
-        if self.stale { self.next } else { Time::MAX }
+    /// When there is something to publish. On a busy host it waits for the replica's next round, which heartbeats see to.
+    pub(crate) fn due<E: Engine, P, R>(&self, replica: &Replica<E, P, R>) -> Time {
+        let has_rounds = replica.is_economising() && replica.activity() != Activity::Resting;
+        if self.stale && !has_rounds { self.next } else { Time::MAX }
     }
 
     pub(crate) const fn is_up_to_date(&self) -> bool {
@@ -121,7 +123,7 @@ impl StatusPublisher {
         }
         self.shown = Some(shown);
         self.stale = false;
-        self.next = now + SHOWN_EVERY;
+        self.next = now + if replica.is_economising() { LOOKED_AT_EVERY } else { SHOWN_EVERY };
         self.look = now + LOOKED_AT_EVERY;
     }
 

@@ -3,7 +3,7 @@
 //! Locks are taken in the order of the fields, and a mailbox's last.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -51,6 +51,8 @@ pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
     pub(crate) leading: AtomicUsize,
     pub(crate) resting: AtomicUsize,
+    /// Many groups exchange many frames: see `Replica::economise`.
+    pub(crate) is_busy: AtomicBool,
     /// Bytes in all mailboxes.
     pub(crate) mail_bytes: AtomicUsize,
 }
@@ -67,6 +69,8 @@ pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
     /// Something was put into an outbox since the host's task last emptied them.
     pub(crate) has_mail: bool,
+    /// Frames with a body, since that task last asked.
+    pub(crate) frames_sent: u32,
     /// That task, unless it has been woken.
     pub(crate) waker: Option<Waker>,
     settings: Settings,
@@ -86,7 +90,7 @@ pub(crate) struct Peer {
 
 impl Peers {
     pub(crate) const fn new(settings: Settings, random: Prng) -> Self {
-        Self { by_node: BTreeMap::new(), has_mail: false, waker: None, settings, random }
+        Self { by_node: BTreeMap::new(), has_mail: false, frames_sent: 0, waker: None, settings, random }
     }
 
     /// A peer that is about to be sent something. A new one gets its first pulse.

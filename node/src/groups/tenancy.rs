@@ -35,6 +35,8 @@ pub(crate) struct Tenancy {
     listed: Option<Listed>,
     /// When to ask that host to wake the leader.
     wake_at: Time,
+    /// How many replicas were awake when this one got its part of the budgets.
+    shared_by: u32,
     /// This host has listed the group.
     lists: bool,
     /// As the host has counted it.
@@ -68,6 +70,7 @@ impl Tenancy {
             members.members().filter(|member| *member != me).for_each(|member| _ = peers.to(member));
             drop(peers);
             replica.set_hosted();
+            replica.hasten_election(exchange.clock.now(), false);
             if exchange.settings.rest_after.is_some() && E::CAPABILITIES.leader && !replica.is_bootstrapping()
             {
                 replica.set_activity(Activity::Listening);
@@ -76,7 +79,17 @@ impl Tenancy {
         exchange.counts.running.fetch_add(1, Relaxed);
         claim.0.mailbox.leave(Notices::CHECK);
         let (active_at, wake_at) = (exchange.clock.now(), Time::MAX);
-        Self { claim, active_at, listed: None, wake_at, lists: false, leads: false, rests: false, hastens }
+        Self {
+            claim,
+            active_at,
+            listed: None,
+            wake_at,
+            shared_by: 0,
+            lists: false,
+            leads: false,
+            rests: false,
+            hastens,
+        }
     }
 
     fn exchange(&self) -> &Exchange {
@@ -119,9 +132,11 @@ impl Tenancy {
         if has_frames && replica.activity() == Activity::Listening {
             replica.set_activity(Activity::Awake);
         }
-        let Exchange { settings, counts, stopped, .. } = self.exchange();
+        let Exchange { settings, counts, stopped, .. } = &*self.claim.0.exchange;
         let awake = counts.awake();
-        replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
+        if std::mem::replace(&mut self.shared_by, awake as u32) != awake as u32 {
+            replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
+        }
         if let Some(failure) =
             stopped.get().filter(|cause| notices.has(Notices::STOP) && ***cause != *SHUT_DOWN)
         {
@@ -185,8 +200,9 @@ impl Tenancy {
         self.hastens &= standing.leader.is_none();
         if self.hastens && !replica.is_bootstrapping() && self.reaches_all(replica.engine().membership()) {
             self.hastens = false;
-            replica.hasten_election(now);
+            replica.hasten_election(now, true);
         }
+        replica.economise(self.exchange().counts.is_busy.load(Relaxed));
         let Some(rest_after) = self.exchange().settings.rest_after else { return };
         let rests = if self.leads {
             self.wake_at = Time::MAX;
@@ -310,6 +326,7 @@ impl Tenancy {
     /// For a replica that is packed, with this engine: ready once the host has something for it, or it may no longer rest.
     pub(crate) fn poll_needed(&mut self, cx: &mut Context<'_>, engine: &impl Engine) -> Poll<()> {
         let post = &self.claim.0;
+        self.shared_by = 0;
         if post.mailbox.has_arrivals(cx) {
             return Poll::Ready(());
         }

@@ -51,6 +51,10 @@ impl Transport for HostChannel {
         self.0.0.frame_bytes_max()
     }
 
+    fn check_address(&self, address: &str) -> Result<String, TransportError> {
+        self.0.0.check_address(address)
+    }
+
     fn set_address(&self, node: NodeId, address: &str) {
         self.0.0.set_address(node, address);
     }

@@ -29,6 +29,9 @@ const ARRIVALS_MAX: usize = 256;
 /// not queue behind them.
 const WOKEN_MAX: usize = 32;
 const STEP: Duration = Duration::from_millis(1);
+/// A host is busy while so many groups are awake, and they send and get so many frames with entries in a second.
+const BUSY_GROUPS: usize = 8;
+const BUSY_FRAMES_PER_SECOND: u128 = 2_000;
 /// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
 const UNUSED_TIMEOUTS: u32 = 10;
 
@@ -104,6 +107,8 @@ pub(super) struct Task {
     /// The last turn has left the outboxes to fill.
     has_waited: bool,
     has_stopped_all: bool,
+    /// Frames with a body since the last pulse.
+    frames: u32,
     /// Buffers.
     arrivals: Vec<Arrival>,
     consequences: Vec<Consequence>,
@@ -120,6 +125,7 @@ impl Task {
             wake_at: Time::ZERO,
             has_waited: false,
             has_stopped_all: false,
+            frames: 0,
             arrivals: Vec::new(),
             consequences: Vec::new(),
             _running: running,
@@ -254,6 +260,7 @@ impl Task {
                 // Frames for a group that does not run here are lost, which engines are safe under.
                 Ok(Item::Frame(group, frame)) => {
                     let Some(mailbox) = mailboxes.get(&group) else { continue };
+                    self.frames = self.frames.saturating_add(u32::from(!frame.body.is_empty()));
                     if !answers && !mutated("host/rests-towards-anybody") {
                         mailbox.leave(Notices::WAKE);
                     }
@@ -270,9 +277,17 @@ impl Task {
 
     fn hear(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
         let mut peers = lock(&self.common.exchange.peers);
-        match peers.by_node.get_mut(&from) {
-            Some(peer) => peer.link.hear(now, signal, &mut self.consequences),
-            None => peers.to(from).link.hear(now, signal, &mut self.consequences),
+        if peers.link(from).is_none() {
+            peers.to(from);
+        }
+        if let Some(peer) = peers.by_node.get_mut(&from) {
+            peer.link.hear(now, signal, &mut self.consequences);
+        }
+        // Under the same lock, so that no change of the list gets into a roll.
+        for consequence in &self.consequences {
+            if let Consequence::Send(signal) = consequence {
+                peers.signal(from, signal);
+            }
         }
         drop(peers);
         self.draw_consequences(from, mailboxes);
@@ -282,7 +297,7 @@ impl Task {
         let mut consequences = std::mem::take(&mut self.consequences);
         for consequence in consequences.drain(..) {
             match consequence {
-                Consequence::Send(signal) => lock(&self.common.exchange.peers).signal(peer, &signal),
+                Consequence::Send(_) => {} // sent at once
                 Consequence::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
                 Consequence::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
                 Consequence::Unlisted(group, vouched_at) => {
@@ -331,6 +346,10 @@ impl Task {
         let (exchange, timing) = (&common.exchange, common.exchange.settings.timing);
         self.pulse_at = now + timing.heartbeat;
         exchange.pools.machines.relieve();
+        let sent = std::mem::take(&mut lock(&exchange.peers).frames_sent);
+        let frames = u128::from(std::mem::take(&mut self.frames)) + u128::from(sent);
+        let has_many = frames * 1000 > BUSY_FRAMES_PER_SECOND * timing.heartbeat.as_millis();
+        exchange.counts.is_busy.store(has_many && exchange.counts.awake() >= BUSY_GROUPS, Ordering::Relaxed);
         let mailboxes = lock(&exchange.mailboxes);
         let nodes: Vec<NodeId> = lock(&exchange.peers).by_node.keys().copied().collect();
         for node in nodes {

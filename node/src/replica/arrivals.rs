@@ -110,6 +110,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::Read { incarnation, id, lease } => {
+                cx.serve_follower();
                 let id = self.requests.reads.begin_remote(from, incarnation, id);
                 self.step(read_event(id, lease));
             }
@@ -156,6 +157,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
+        self.cx.serve_follower();
         if let Some(mut entries) = self.decode(from, attachment) {
             for entry in entries.drain(..) {
                 self.take_forwarded(generation, from, entry);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
-    Capabilities, Generation, Identity, LogTime, Membership, Message, NodeId, Outgoing, ProposalId, Role,
-    Standing, Time,
+    Capabilities, Generation, Identity, Index, LogTime, Membership, Message, NodeId, Outgoing, ProposalId,
+    Role, Standing, Time,
 };
 
 use crate::message::attachment::Attachment;
@@ -24,6 +24,7 @@ pub(crate) struct Context {
     pub(crate) activity: Activity,
     /// It is one of many on its host, in a group other than 0.
     pub(crate) is_hosted: bool,
+    pub(crate) thrift: Thrift,
     /// What the engine can do.
     pub(crate) can: Capabilities,
     /// This node's clocks when the call began that is being handled: the monotonic one, and the wall clock.
@@ -40,6 +41,18 @@ pub(crate) struct Context {
     pub(crate) scratch: BytesMut,
 }
 
+/// What a replica saves while its host is busy: see [`Replica::economise`](crate::replica::Replica::economise).
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Thrift {
+    pub(crate) is_on: bool,
+    /// The commit index at the last look.
+    pub(crate) commit: Index,
+    /// The engine gets no tick before this.
+    pub(crate) ticks_from: Time,
+    /// A follower has sent a request, and may wait for the commit index until then.
+    pub(crate) is_followed_until: Time,
+}
+
 /// Size of the blocks of memory that headers of frames are cut from.
 const HEADS_BYTES: usize = 4 << 10;
 /// The same on a host, which copies each header at once: so a small block is used again and again.
@@ -54,12 +67,13 @@ impl Context {
     ) -> Self {
         let (notes, scratch) = (Notes::default(), BytesMut::new());
         let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
-        let (activity, is_hosted) = (Activity::Awake, false);
+        let (activity, is_hosted, thrift) = (Activity::Awake, false, Thrift::default());
         Self {
             identity,
             options,
             activity,
             is_hosted,
+            thrift,
             can,
             now,
             wall,
@@ -78,6 +92,11 @@ impl Context {
         if self.led.is_none() && self.leads() {
             self.led = Some(standing.generation);
         }
+    }
+
+    /// A follower has sent a request.
+    pub(crate) fn serve_follower(&mut self) {
+        self.thrift.is_followed_until = self.now + self.options.request_deadline;
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -148,8 +167,6 @@ pub(crate) fn hand_on<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use consensus_api::Index;
-
     use super::*;
     use crate::fixtures::identity;
 

@@ -80,6 +80,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Ok(engine) => self.engine = engine,
             Err(error) => return self.stop(error.to_string()),
         }
+        if self.cx.is_hosted {
+            self.engine.hasten_election(self.cx.now, false);
+        }
         if self.members.initial_state.is_saved() && members.contains(self.cx.identity.node) {
             self.apply.queue.begins_with_a_state();
         }

@@ -138,7 +138,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         (self.cx.now, self.cx.wall) = (now, wall);
         self.continue_bootstrap();
         let (ticks, is_awake) = (self.cx.activity != Activity::Resting, self.cx.activity == Activity::Awake);
-        if ticks && now >= self.engine.deadline() && self.members.may_act(self.engine.membership(), &self.cx)
+        if ticks
+            && now >= self.engine.deadline().max(self.cx.thrift.ticks_from)
+            && self.members.may_act(self.engine.membership(), &self.cx)
         {
             // The state machine may have restored a newer snapshot than the engine knows of.
             let known = self.apply.queue.applied().min(self.cx.standing.commit);

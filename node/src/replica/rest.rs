@@ -1,11 +1,12 @@
 //! What a host needs of a replica in order to let it rest. The host decides when: see `groups/tenancy.rs`.
 
 use bytes::Bytes;
-use consensus_api::{Engine, Event, Frame, NodeId, Time};
+use consensus_api::{Engine, Frame, NodeId, Time};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
+use crate::replica::context::Context;
 
 /// What a replica does without being asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,12 +92,38 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.versions.forms.own_digest() ^ self.members.versions.own.machine
     }
 
-    /// All members can be reached: if there is no leader, this one need not wait for a whole timeout.
-    pub(crate) fn hasten_election(&mut self, now: Time) {
-        self.cx.now = now;
-        let me = self.cx.identity.node;
-        let other = self.engine.membership().members().find(|member| *member != me);
-        other.into_iter().for_each(|other| self.step(Event::Connected(other)));
+    /// See [`Engine::hasten_election`].
+    pub(crate) fn hasten_election(&mut self, now: Time, is_first: bool) {
+        self.engine.hasten_election(now, is_first);
+    }
+
+    /// While its host is busy, a leader whose entries are being committed sends fewer heartbeats, and leaves the commit index to its next
+    /// entry or heartbeat, unless a follower has requests. Each message would wake a task on each host. A follower frees entries as soon
+    /// as they are applied, while the processor still has them in its cache.
+    pub(crate) fn economise(&mut self, is_host_busy: bool) {
+        let Self { cx, engine, log, apply, .. } = self;
+        let (timing, has_committed) =
+            (cx.options.timing, std::mem::replace(&mut cx.thrift.commit, log.commit) < log.commit);
+        cx.thrift.is_on = is_host_busy;
+        if !cx.leads() || !is_host_busy {
+            cx.thrift.ticks_from = Time::ZERO;
+        } else if has_committed {
+            let delay_max = (timing.election_timeout_min / 4).saturating_sub(timing.heartbeat);
+            cx.thrift.ticks_from = (cx.now + timing.heartbeat).min(engine.deadline() + delay_max);
+        }
+        if is_host_busy && !cx.leads() {
+            log.cache.evict(apply.queue.next().min(log.writes.first_undurable()));
+        }
+    }
+
+    pub(crate) const fn is_economising(&self) -> bool {
+        self.cx.thrift.is_on
+    }
+
+    /// Whether this leader has news that must not wait for its next entry or heartbeat.
+    pub(crate) fn has_urgent_news(&self) -> bool {
+        let Context { thrift, now, .. } = &self.cx;
+        (!thrift.is_on || *now < thrift.is_followed_until) && self.has_news()
     }
 
     /// Keeps no more than this replica's part of its host's budgets.

@@ -15,7 +15,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let if_awake = |deadline| if cx.activity == Activity::Awake { deadline } else { Time::MAX };
         let timers = [
             // The engine's election timeout, heartbeat or retry.
-            if may_act { engine.deadline() } else { Time::MAX },
+            if may_act { engine.deadline().max(cx.thrift.ticks_from) } else { Time::MAX },
             // The initial members are asked again, or the missing ones are reported to the operator.
             members.bootstrap.as_ref().map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
             // A proposal reaches its deadline.

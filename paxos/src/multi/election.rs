@@ -49,7 +49,7 @@ impl MultiPaxos {
     }
 
     /// This member can reach others: if there is no leader, it need not wait for a whole timeout.
-    pub(super) fn hasten_election(&mut self) {
+    pub(super) fn hasten_by_place(&mut self) {
         let place = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
             State::Following(following) => !following.heard,

@@ -264,7 +264,7 @@ impl MultiPaxos {
 
     /// This peer is reachable again: it is sent to before the next heartbeat.
     pub(super) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
-        self.hasten_election();
+        self.hasten_by_place();
         let State::Proposing(leading) = &self.state else { return };
         if self.has_promises() && leading.peer(id).is_some() {
             let body = Body::Heartbeat(leading.info(self.commit, self.acceptor.sizes()));

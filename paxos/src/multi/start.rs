@@ -65,7 +65,7 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
     let mut has_leases = engine.lease.is_some();
     has_leases &= !mutated("paxos/lease-forgotten-in-a-crash");
     engine.timers.resume(has_leases, engine.is_only_voter());
-    engine.hasten_election();
+    engine.hasten_by_place();
     Ok(engine)
 }
 

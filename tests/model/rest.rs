@@ -1,0 +1,123 @@
+//! No lease and no vote is weaker for rest: every sequence of moves up to a length, with the real engines, leases and time.
+//!
+//! The pulses here lie as much as they can: each says that a host is alive right now, whether or not it is cut off.
+
+use std::time::Duration;
+
+use quorate::{Engine, NodeId, Role};
+use testkit::protocol::{Cluster, Packet, timing, voters};
+
+#[derive(Clone, Copy, Debug)]
+enum Move {
+    /// Time passes, and no engine gets a tick.
+    Rest,
+    /// This member hears pulses of all others.
+    Pulses(u64),
+    /// Time passes until this member's timer is due. It alone gets the tick, and frames reach all but the other one.
+    Wake(u64, Option<u64>),
+    /// Node 3 restarts, and gets the heartbeat with which node 1 began to rest.
+    Roll,
+}
+
+const MOVES: [Move; 8] = [
+    Move::Rest,
+    Move::Pulses(1),
+    Move::Pulses(3),
+    Move::Wake(1, None),
+    Move::Wake(1, Some(2)),
+    Move::Wake(2, Some(1)),
+    Move::Wake(3, Some(1)),
+    Move::Roll,
+];
+
+fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, made: Move) {
+    let pass = |cluster: &mut Cluster<E>, time| (1..=3).for_each(|id| cluster.advance(id, time));
+    match made {
+        Move::Rest => pass(cluster, timing().election_timeout_min * 11 / 20),
+        Move::Pulses(id) => {
+            let member = cluster.member_mut(id);
+            let (now, engine) = (member.now, member.engine.as_mut().expect("it runs"));
+            (1..=3).filter(|other| *other != id).for_each(|other| engine.hear_pulse(NodeId(other), now));
+        }
+        Move::Wake(id, cut_off) => {
+            let wait: Duration = cluster.engine(id).deadline().since(cluster.member(id).now);
+            pass(cluster, wait);
+            cluster.step(id, quorate::Event::Tick);
+            cluster.settle_without(cut_off.as_slice());
+        }
+        Move::Roll => {
+            cluster.restart(3);
+            cluster.deliver(heartbeat);
+        }
+    }
+    cluster.drop_all();
+}
+
+/// Whoever answers from a lease is the newest leader. Returns how many did.
+fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
+    let leaders = (1..=3).filter(|id| cluster.role(*id) == Role::Leader);
+    let leased: Vec<u64> =
+        leaders.filter(|id| cluster.clone().lease_read(*id, 1).is_some_and(|read| read.is_ok())).collect();
+    assert!(
+        leased.iter().all(|id| cluster.leader() == Some(*id)),
+        "a lease outlasts its leader after {moves:?}"
+    );
+    leased.len()
+}
+
+/// Counts states: all, those with a lease, and those with two members that think they lead.
+fn visit<E: Engine>(
+    cluster: &Cluster<E>,
+    heartbeat: &Packet<E::Message>,
+    moves: &mut Vec<Move>,
+    left: u32,
+) -> [usize; 3] {
+    let has_rivals = (1..=3).filter(|id| cluster.role(*id) == Role::Leader).count() > 1;
+    let mut seen = [1, check_leases(cluster, moves), has_rivals.into()];
+    for made in MOVES.into_iter().filter(|_| left > 0) {
+        let mut after = cluster.clone();
+        make(&mut after, heartbeat, made);
+        moves.push(made);
+        let below = visit(&after, heartbeat, moves, left - 1);
+        moves.pop();
+        seen.iter_mut().zip(below).for_each(|(all, more)| *all += more);
+    }
+    seen
+}
+
+pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
+    let mut cluster = Cluster::<E>::with_options(voters(1..=3), with_leases, 1);
+    cluster.elect(1);
+    cluster.run(timing().election_timeout_max);
+    assert!((1..=3).all(|id| cluster.engine(id).may_rest()));
+    let message = cluster.engine(1).heartbeat(NodeId(3)).expect("it leads");
+    let heartbeat = Packet { from: 1, to: 3, message, entries: Vec::new() };
+    let [states, leased, rivals] = visit(&cluster, &heartbeat, &mut Vec::new(), moves);
+    println!(
+        "engine {}, rest: {states} states within {moves} moves, {leased} with a lease, {rivals} with two leaders",
+        E::NAME
+    );
+    assert!(leased > 0 && rivals > 0, "it has not seen what matters");
+}
+
+/// `QUORATE_MOVES` goes further.
+fn moves() -> u32 {
+    std::env::var("QUORATE_MOVES").ok().and_then(|moves| moves.parse().ok()).unwrap_or(4)
+}
+
+#[cfg(feature = "raft")]
+pub(crate) fn on_raft(moves: u32) {
+    search::<quorate::Raft>(quorate::RaftConfig::default().lease_drift_ppm_max(Some(0)), moves);
+}
+
+#[cfg(feature = "raft")]
+#[test]
+fn no_lease_of_raft_outlasts_its_leader() {
+    on_raft(moves());
+}
+
+#[cfg(feature = "multi-paxos")]
+#[test]
+fn no_lease_of_multi_paxos_outlasts_its_leader() {
+    search::<quorate::MultiPaxos>(quorate::MultiPaxosConfig::default().lease_drift_ppm_max(Some(0)), moves());
+}
