@@ -1,8 +1,9 @@
 //! Durable writes of 256 clients that are spread over more and more groups, and what a busy group does to an idle one.
 //!
-//! Three hosts and their clients share this process, `#[tokio::main]` and one disk. They talk over TCP, and have the defaults.
+//! Three hosts and their clients share this process and one disk. They talk over TCP, and have the defaults. Each host has a runtime of one
+//! thread, on which the clients of the groups that it leads run, too. With `--workers N` all share one runtime of so many threads instead.
 //!
-//! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS]`
+//! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS] [--workers N]`
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
 use tempfile::TempDir;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::sleep;
 
 const CLIENTS: usize = 256;
@@ -30,6 +32,7 @@ struct Cluster {
     hosts: Vec<Host>,
     /// The members of each group.
     groups: Vec<Vec<Node<Sink>>>,
+    runtimes: [Handle; 3],
     _folder: TempDir,
 }
 
@@ -42,10 +45,11 @@ async fn transports() -> Result<Vec<Tcp>, Failure> {
 
 impl Cluster {
     /// With 0 groups: one group of nodes without hosts.
-    async fn start(groups: u32) -> Result<Self, Failure> {
+    async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let (mut hosts, mut alone) = (Vec::new(), Vec::new());
         for (id, tcp) in IDS.into_iter().zip(transports().await?) {
+            let _within = runtimes[id as usize - 1].enter();
             let path = folder.path().join(id.to_string());
             if groups == 0 {
                 alone.push(
@@ -61,7 +65,7 @@ impl Cluster {
         let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
         let groups =
             if groups == 0 { vec![alone] } else { (1..=groups).map(members).collect::<Result<_, _>>()? };
-        let cluster = Self { hosts, groups, _folder: folder };
+        let cluster = Self { hosts, groups, runtimes: runtimes.clone(), _folder: folder };
         for leaders in cluster.leaders().await?.chunks(64) {
             try_join_all(leaders.iter().flat_map(|leader| (0..WARM_UP).map(|_| leader.propose(COMMAND))))
                 .await?;
@@ -78,32 +82,50 @@ impl Cluster {
         Ok(leaders)
     }
 
+    /// The clients are divided among the hosts as the groups are. Each has its own groups if there are enough, and writes to them in turn.
+    async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Outcome, Failure> {
+        let (mut loads, mut groups_before) = (Vec::new(), 0);
+        for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
+            let led: Vec<_> = leaders.iter().filter(|leader| leader.id().0 == id).cloned().collect();
+            let clients_of = |groups| CLIENTS * groups / leaders.len();
+            let clients = clients_of(groups_before + led.len()) - clients_of(groups_before);
+            groups_before += led.len();
+            let turns: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(AtomicUsize::new).collect());
+            let write = move |client: usize| {
+                let written = led[turns[client].fetch_add(clients, Relaxed) % led.len()].propose(COMMAND);
+                async { written.await.map(drop) }
+            };
+            loads.push(runtime.spawn(closed_loop(clients, time, 8, write)));
+        }
+        let mut all = Outcome { per_second: 0.0, latency: Latency::default() };
+        for outcome in try_join_all(loads).await? {
+            let outcome = outcome?;
+            all.per_second += outcome.per_second;
+            all.latency.add(&outcome.latency);
+        }
+        Ok(all)
+    }
+
+    /// The p99 of single writes with pauses between them.
+    async fn seldom(&self, leader: &Node<Sink>, time: Duration) -> Result<f64, Failure> {
+        let (runtime, leader) = (&self.runtimes[leader.id().0 as usize - 1], leader.clone());
+        let writes = async move {
+            let (began, mut latency) = (Instant::now(), Latency::default());
+            while began.elapsed() < time {
+                sleep(Duration::from_millis(2)).await;
+                let asked = Instant::now();
+                leader.propose(COMMAND).await?;
+                latency.record(asked.elapsed());
+            }
+            Ok(latency.ms_at(0.99))
+        };
+        runtime.spawn(writes).await?
+    }
+
     async fn stop(self) {
         join_all(self.hosts.iter().map(Host::shutdown)).await;
         join_all(self.groups.iter().flatten().map(Node::shutdown)).await;
     }
-}
-
-/// Each client has its own groups if there are enough, and writes to them in turn.
-async fn load(leaders: Vec<Node<Sink>>, time: Duration) -> Result<Outcome, Failure> {
-    let turns: Arc<Vec<AtomicUsize>> = Arc::new((0..CLIENTS).map(AtomicUsize::new).collect());
-    let write = move |client: usize| {
-        let written = leaders[turns[client].fetch_add(CLIENTS, Relaxed) % leaders.len()].propose(COMMAND);
-        async { written.await.map(drop) }
-    };
-    Ok(closed_loop(CLIENTS, time, 8, write).await?)
-}
-
-/// The p99 of single writes with pauses between them.
-async fn seldom(leader: &Node<Sink>, time: Duration) -> Result<f64, Failure> {
-    let (began, mut latency) = (Instant::now(), Latency::default());
-    while began.elapsed() < time {
-        sleep(Duration::from_millis(2)).await;
-        let asked = Instant::now();
-        leader.propose(COMMAND).await?;
-        latency.record(asked.elapsed());
-    }
-    Ok(latency.ms_at(0.99))
 }
 
 async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
@@ -115,8 +137,8 @@ async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<()
         .ok_or("no host leads two groups")?;
     let mut rows = [const { Vec::new() }; 4];
     for _ in 0..rounds {
-        let alone = seldom(idle, time).await?;
-        let (busy, beside) = tokio::try_join!(load(leaders[..1].to_vec(), time), seldom(idle, time))?;
+        let alone = cluster.seldom(idle, time).await?;
+        let (busy, beside) = tokio::try_join!(cluster.load(&leaders[..1], time), cluster.seldom(idle, time))?;
         let measured = [alone, beside, beside / alone, busy.latency.ms_at(0.99)];
         rows.iter_mut().zip(measured).for_each(|(row, value)| row.push(value));
     }
@@ -127,8 +149,15 @@ async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<()
     Ok(())
 }
 
-#[tokio::main]
-async fn main() -> Result<(), Failure> {
+fn main() -> Result<(), Failure> {
+    let workers = number("--workers", 0)? as usize;
+    let runtime = |_| Builder::new_multi_thread().worker_threads(workers.max(1)).enable_all().build();
+    let runtimes: Vec<Runtime> =
+        (0..if workers == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
+    runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))
+}
+
+async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     let (time, rounds) = (Duration::from_millis(number("--millis", 2000)?), number("--rounds", 5)?);
     let (most, only) = (number("--groups-max", 1024)? as u32, number("--only", 1)? as u32);
     let counts: Vec<u32> = if only > 1 {
@@ -138,14 +167,15 @@ async fn main() -> Result<(), Failure> {
     };
     let mut clusters = Vec::new();
     for count in &counts {
-        clusters.push(Cluster::start(*count).await?);
+        clusters.push(Cluster::start(*count, runtimes).await?);
     }
     let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
     for round in 0..rounds as usize {
         for at in (0..counts.len()).map(|at| (at + round) % counts.len()) {
             // Groups that are still awake would take processor time from the next measurement.
             sleep(time.min(Duration::from_millis(1300))).await;
-            let Outcome { per_second, latency } = load(clusters[at].leaders().await?, time).await?;
+            let Outcome { per_second, latency } =
+                clusters[at].load(&clusters[at].leaders().await?, time).await?;
             results[at]
                 .iter_mut()
                 .zip([per_second, latency.ms_at(0.5), latency.ms_at(0.99)])

@@ -20,7 +20,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let cause = loop {
             // Panics are caught around a whole poll: around each message that would cost too much.
             match AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
-                Ok(Exit::Rests) => {}
+                Ok(Exit::Idle) => {}
                 Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
                 Err(panic) => break self.fail(&*panic),
             }

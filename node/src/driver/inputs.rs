@@ -137,6 +137,11 @@ impl<S: StateMachine> Inputs<S> {
         self.readiness.log.expect();
     }
 
+    /// The transport has frames, though it has not woken the task.
+    pub(crate) const fn expect_frames(&mut self) {
+        self.readiness.transport.expect();
+    }
+
     /// Polls the log, if it may have news.
     pub(crate) fn poll_log(&mut self, log: &mut impl LogStorage) {
         if let Poll::Ready(durable) = self.readiness.log.ask(|cx| log.poll_durable(cx)) {

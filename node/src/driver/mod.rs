@@ -89,7 +89,7 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
 enum Exit {
     Stopped,
     /// It is to be packed.
-    Rests,
+    Idle,
 }
 
 /// An orderly stop under way.
@@ -144,6 +144,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // A log without a thread of its own looks for room when it is polled.
             self.inputs.expect_log();
         }
+        if self.tenancy.as_mut().is_some_and(Tenancy::begin_turn) {
+            self.inputs.expect_frames();
+        }
         self.is_log_ignored = false;
         let takes_requests = !self.gathers(cx);
         if self.submission == Submission::Postponed {
@@ -159,8 +162,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             if !came && !again {
                 if self.replica.has_urgent_news() {
                     self.yield_once(cx);
-                } else if self.may_pack() {
-                    return Poll::Ready(Exit::Rests);
+                } else if self.end_turn() {
+                    return Poll::Ready(Exit::Idle);
                 }
                 return Poll::Pending;
             }

@@ -13,6 +13,7 @@ use crate::driver::{Driver, DriverParts};
 use crate::groups::tenancy::Tenancy;
 use crate::meter::Meter;
 use crate::replica::packed::PackedReplica;
+use crate::replica::rest::Activity;
 
 pub(crate) struct PackedDriver<S: StateMachine, E, L, T> {
     replica: PackedReplica<E>,
@@ -45,19 +46,24 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         before != self.replica.activity()
     }
 
-    /// Whether the replica rests, and nothing is on its way to it from within this process.
-    pub(super) fn may_pack(&mut self) -> bool {
-        self.tenancy.is_some()
-            && self.replica.may_pack()
-            && self.stopping.is_none()
-            && self.admin_requests.is_empty()
-            && self.snapshots.is_empty()
-            && self.publisher.is_up_to_date()
-            && self.worker.is_idle()
-            && self.inputs.is_idle()
+    /// At the end of a turn: whether the replica is to be packed. One that does not rest is unpacked at once, which frees its buffers.
+    pub(super) fn end_turn(&mut self) -> bool {
+        let Some(tenancy) = &mut self.tenancy else { return false };
+        tenancy.end_turn(&self.replica);
+        let (now, rests) = (self.replica.now(), self.replica.activity() == Activity::Resting);
+        let mut is_idle = || {
+            self.replica.may_pack()
+                && self.stopping.is_none()
+                && self.admin_requests.is_empty()
+                && self.snapshots.is_empty()
+                && self.publisher.is_up_to_date()
+                && self.worker.is_idle()
+                && self.inputs.is_idle()
+        };
+        if rests { is_idle() } else { tenancy.is_trim_due(now, is_idle) }
     }
 
-    /// After [`may_pack`](Self::may_pack).
+    /// After [`end_turn`](Self::end_turn) has said so.
     #[allow(
         clippy::boxed_local,
         clippy::unnecessary_box_returns,

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Arrival, Generation, NodeId, Time};
 
+use crate::message::peer_message;
 use crate::panics::lock;
 
 /// Bytes of frames in one mailbox, and in all of a host. More are dropped, so a group that takes none stops no other.
@@ -45,6 +46,10 @@ struct Mail {
     arrivals: VecDeque<Arrival>,
     bytes: usize,
     waker: Option<Waker>,
+    /// It has been woken since it last found the mailbox empty.
+    is_woken: bool,
+    /// So many messages of the engine, without entries, may wait until the replica is woken by something else.
+    unhurried: usize,
     /// The leader that has ceased to list the group, and when it was last vouched for.
     unlisted: Option<(NodeId, Time)>,
     /// The generation in which the replica rests.
@@ -72,16 +77,22 @@ impl Mailbox {
         }
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
         mail.bytes += bytes;
+        let is_of_engine =
+            matches!(&arrival, Arrival::Frame { frame, .. } if peer_message::is_of_engine_alone(frame));
         mail.arrivals.push_back(arrival);
-        if mail.arrivals.len() == 1 {
+        if is_of_engine && mail.unhurried > 0 {
+            mail.unhurried -= 1;
+        } else if !std::mem::replace(&mut mail.is_woken, true) {
             mail.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
 
     pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<Arrival> {
         let mut mail = lock(&self.mail);
-        mail.wakes(cx);
-        let Some(arrival) = mail.arrivals.pop_front() else { return Poll::Pending };
+        let Some(arrival) = mail.arrivals.pop_front() else {
+            mail.wakes(cx);
+            return Poll::Pending;
+        };
         mail.bytes -= cost(&arrival);
         all_bytes.fetch_sub(cost(&arrival), Ordering::Relaxed);
         Poll::Ready(arrival)
@@ -91,7 +102,15 @@ impl Mailbox {
     pub(crate) fn has_arrivals(&self, cx: &mut Context<'_>) -> bool {
         let mut mail = lock(&self.mail);
         mail.wakes(cx);
+        mail.unhurried = 0;
         mail.arrivals.shrink_to_fit();
+        !mail.arrivals.is_empty()
+    }
+
+    /// Lets so many of the engine's next messages wait. Returns whether any have.
+    pub(crate) fn set_unhurried(&self, messages: usize) -> bool {
+        let mut mail = lock(&self.mail);
+        mail.unhurried = messages;
         !mail.arrivals.is_empty()
     }
 
@@ -154,6 +173,7 @@ impl Mailbox {
 
 impl Mail {
     fn wakes(&mut self, cx: &Context<'_>) {
+        self.is_woken = false;
         self.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
     }
 }

@@ -35,6 +35,11 @@ pub(crate) struct Tenancy {
     listed: Option<Listed>,
     /// When to ask that host to wake the leader.
     wake_at: Time,
+    /// The commit index at the end of the last turn, and when it last grew; never, once the buffers were trimmed.
+    commit: Index,
+    committed_at: Time,
+    /// The mailbox lets messages wait.
+    is_unhurried: bool,
     /// How many replicas were awake when this one got its part of the budgets.
     shared_by: u32,
     /// This host has listed the group.
@@ -84,6 +89,9 @@ impl Tenancy {
             active_at,
             listed: None,
             wake_at,
+            commit: Index::ZERO,
+            committed_at: Time::MAX,
+            is_unhurried: false,
             shared_by: 0,
             lists: false,
             leads: false,
@@ -184,6 +192,34 @@ impl Tenancy {
         {
             replica.hear_pulse(listed.generation.node, link.vouched_at);
         }
+    }
+
+    /// At the start of a turn. Returns whether frames have come that did not wake the task.
+    pub(crate) fn begin_turn(&mut self) -> bool {
+        std::mem::take(&mut self.is_unhurried) && self.claim.0.mailbox.set_unhurried(0)
+    }
+
+    /// At the end of a turn. On a busy host, the acknowledgements that follow those of a quorum wait for the leader's next turn.
+    pub(crate) fn end_turn<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>) {
+        let Standing { commit, last, .. } = replica.standing();
+        if std::mem::replace(&mut self.commit, commit) == commit {
+            return;
+        }
+        self.committed_at = replica.now();
+        if self.leads && replica.is_economising() && commit == last && replica.is_quiet() {
+            self.is_unhurried = true;
+            self.claim.0.mailbox.set_unhurried((replica.engine().membership().voters().len().max(1) - 1) / 2);
+        }
+    }
+
+    /// Whether a replica that cannot rest has been idle for long, and still has the buffers of its last work. Says so once.
+    pub(crate) fn is_trim_due(&mut self, now: Time, is_idle: impl FnOnce() -> bool) -> bool {
+        let is_due =
+            now >= self.committed_at + self.exchange().settings.timing.election_timeout_min && is_idle();
+        if is_due {
+            self.committed_at = Time::MAX;
+        }
+        is_due
     }
 
     /// Lets the replica rest or wake. Called before it advances, so that it gets the ticks that are due, and afterwards.
@@ -327,7 +363,7 @@ impl Tenancy {
     pub(crate) fn poll_needed(&mut self, cx: &mut Context<'_>, engine: &impl Engine) -> Poll<()> {
         let post = &self.claim.0;
         self.shared_by = 0;
-        if post.mailbox.has_arrivals(cx) {
+        if post.mailbox.has_arrivals(cx) || !self.rests {
             return Poll::Ready(());
         }
         let notices = post.mailbox.take_notices();

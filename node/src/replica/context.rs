@@ -56,7 +56,9 @@ pub(crate) struct Thrift {
 /// Size of the blocks of memory that headers of frames are cut from.
 const HEADS_BYTES: usize = 4 << 10;
 /// The same on a host, which copies each header at once: so a small block is used again and again.
-const HOSTED_HEADS_BYTES: usize = 512;
+const HOSTED_HEADS_BYTES: usize = 320;
+/// Room for the usual header.
+const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(
@@ -141,7 +143,7 @@ impl Context {
         attachment: Attachment,
         forwards: Option<u64>,
     ) {
-        if self.scratch.capacity() == 0 {
+        if self.scratch.capacity() < HEAD_BYTES {
             self.scratch.reserve(if self.is_hosted { HOSTED_HEADS_BYTES } else { HEADS_BYTES });
         }
         let frame = message.seal(self.identity.store, attachment, &mut self.scratch);

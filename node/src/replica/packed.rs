@@ -1,4 +1,4 @@
-//! [`PackedReplica`]: what is left of a replica that rests, without its buffers, queues and cache.
+//! [`PackedReplica`]: what is left of an idle replica without its buffers, queues and cache.
 //!
 //! Every field is named when a part is taken apart, so the compiler asks what becomes of a new one.
 
@@ -22,6 +22,7 @@ pub(crate) struct PackedReplica<E> {
     engine: E,
     identity: Identity,
     options: Arc<Options>,
+    activity: Activity,
     is_hosted: bool,
     led: Option<Generation>,
     notes: Option<Box<Notes>>,
@@ -34,12 +35,9 @@ pub(crate) struct PackedReplica<E> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Whether it rests, and the driver has carried out all its outputs.
+    /// Whether it is idle, and the driver has carried out all its outputs.
     pub(crate) fn may_pack(&mut self) -> bool {
-        self.cx.activity == Activity::Resting
-            && self.may_rest()
-            && self.effects.is_empty()
-            && self.outputs().is_empty()
+        self.is_idle() && self.effects.is_empty() && self.outputs().is_empty()
     }
 
     pub(crate) fn pack(mut self) -> PackedReplica<E> {
@@ -58,11 +56,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             buffers: _,
             out: _,
         } = self;
-        let Context { identity, options, is_hosted, led, notes, .. } = cx;
+        let Context { identity, options, activity, is_hosted, led, notes, .. } = cx;
         PackedReplica {
             engine,
             identity,
             options,
+            activity,
             is_hosted,
             led,
             notes: (notes.count > 0).then(|| Box::new(notes)),
@@ -81,12 +80,13 @@ impl<E: Engine> PackedReplica<E> {
         &self.engine
     }
 
-    /// The replica as it was. It still rests.
+    /// The replica as it was.
     pub(crate) fn unpack<P, R>(self, now: Time) -> Replica<E, P, R> {
         let Self {
             engine,
             identity,
             options,
+            activity,
             is_hosted,
             led,
             notes,
@@ -109,7 +109,7 @@ impl<E: Engine> PackedReplica<E> {
             buffers: Buffers::default(),
             out: Outputs::default(),
             cx: Context {
-                activity: Activity::Resting,
+                activity,
                 is_hosted,
                 led,
                 notes: notes.map(|notes| *notes).unwrap_or_default(),

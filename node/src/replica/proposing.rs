@@ -9,6 +9,10 @@ use crate::replica::requests::forwarding::clocks::{time_tick, timed};
 use crate::replica::requests::forwarding::{is_sound, refuse};
 use crate::replica::requests::proposals::Unawaited;
 
+/// With so many commands, or so many bytes, an entry of its own is worth it.
+const GATHERED_MAX: usize = 64;
+const GATHERED_BYTES_MAX: usize = 64 << 10;
+
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes what is queued: here if this node leads, else through the leader. Without a reachable leader it stays queued.
     pub(crate) fn propose_queued(&mut self) {
@@ -19,6 +23,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         while self.requests.proposals.may_propose()
             && self.engine.takes_proposals()
+            && !self.gathers_commands()
             && self.requests.forwarding.pause.is_over(self.cx.now)
         {
             let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
@@ -39,6 +44,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 return;
             }
         }
+    }
+
+    /// On a busy host a leader has one entry under way, unless many commands wait. The next one takes all that come meanwhile.
+    fn gathers_commands(&self) -> bool {
+        self.cx.thrift.is_on
+            && self.cx.leads()
+            && self.log.commit < self.cx.standing.last
+            && self.requests.proposals.are_few(GATHERED_MAX, GATHERED_BYTES_MAX)
     }
 
     /// Advances log time, and asks the other voters for their clocks when due.

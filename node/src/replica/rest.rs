@@ -55,16 +55,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Whether nothing is under way, and nothing would be without a request.
     pub(crate) fn may_rest(&self) -> bool {
+        self.is_idle() && self.engine.may_rest() && !self.seeks_agreement()
+    }
+
+    /// Whether nothing is under way, but perhaps in the engine.
+    pub(crate) fn is_idle(&self) -> bool {
         self.is_quiet()
             && self.requests.is_idle()
             && self.has_applied_all()
-            && self.engine.may_rest()
             && self.stopped.is_none()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
             && !self.log.disk_space.is_full()
             && self.members.is_settled()
-            && !self.seeks_agreement()
     }
 
     /// The host of this member was alive at that time. See [`Engine::hear_pulse`].

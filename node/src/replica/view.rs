@@ -41,6 +41,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &self.cx.identity
     }
 
+    /// When the last call began.
+    pub(crate) const fn now(&self) -> Time {
+        self.cx.now
+    }
+
     pub(crate) fn options(&self) -> &Options {
         &self.cx.options
     }

@@ -107,6 +107,11 @@ impl<P> Proposals<P> {
         self.queue.is_empty() && self.retries.is_empty() && self.waiting.is_empty()
     }
 
+    /// Whether fewer commands and bytes than these are queued.
+    pub(crate) fn are_few(&self, commands: usize, bytes: usize) -> bool {
+        self.queue.is_below(commands, bytes)
+    }
+
     /// All that must be kept of proposals while there are none.
     pub(crate) const fn counters(&self) -> [u64; 3] {
         [self.sequence, self.order, self.newest_taken]

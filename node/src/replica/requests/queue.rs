@@ -207,6 +207,11 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
+    pub(crate) fn is_below(&self, commands: usize, bytes: usize) -> bool {
+        self.queued.len() < commands
+            && self.queued.iter().map(|queued| queued.wanted.bytes()).sum::<usize>() < bytes
+    }
+
     /// Takes out the commands of the next entry: as many as fit into `bytes_max`, and at least one.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
         if let Some(alone) = self.lone_batch() {
