@@ -198,8 +198,8 @@ pub use former::*;
 #[cfg(feature = "client")]
 pub use client::{
     AdminClient, BackupUpload, Client, ClientAccess, ClientConfig, ClientCredentials, ClientListener,
-    ClientListenerConfig, ClientOptions, ClientPortOptions, Endpoint, InProcess, Permission, Remote,
-    RestoreListener, Secret, enable_keepalive,
+    ClientListenerConfig, ClientOptions, ClientPortOptions, Endpoint, GroupStatus, InProcess, Permission,
+    Remote, RestoreListener, Secret, enable_keepalive,
 };
 /// TLS between clients and members; [`Tls`] is for that between members.
 #[cfg(all(feature = "client", feature = "tls"))]

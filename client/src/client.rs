@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use consensus_api::{Error, Index, NodeId, Payload, Queryable, SessionOp};
+use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use node::{Node, ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use crate::attempts::{Attempts, NO_ANSWER};
+use crate::client_credentials::ClientCredentials;
 use crate::config::ClientConfig;
 use crate::endpoint::{Endpoint, InProcess, Reply, Request, encode};
 use crate::members::Members;
@@ -68,6 +69,19 @@ impl<S: Queryable> Client<S> {
         options: ClientOptions,
     ) -> Self {
         Self::new(Remote::members(cluster, members), options)
+    }
+
+    /// A client of one of the groups that these hosts serve. For a secret or TLS see [`Remote::members_of_group`].
+    pub fn of_group(
+        cluster: impl Into<String>,
+        group: impl Into<GroupId>,
+        members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
+        options: ClientConfig,
+    ) -> Self {
+        Self::with_config(
+            Remote::members_of_group(cluster, group, members, ClientCredentials::default()),
+            options,
+        )
     }
 
     /// A client with an [`Endpoint`] of your own for each member.

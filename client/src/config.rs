@@ -5,12 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use consensus_api::{Queryable, options, released_options};
-use node::Node;
+use node::{Host, Node};
 use tokio::net::ToSocketAddrs;
 
 use crate::access::ClientAccess;
+use crate::listener::ClientListener;
 use crate::options::{ClientOptions, ClientPortOptions};
-use crate::server::ClientListener;
 
 /// The shortest duration allowed.
 const SHORTEST: Duration = Duration::from_millis(1);
@@ -108,7 +108,21 @@ impl ClientListenerConfig {
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
         self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        ClientListener::open_as(self, address, node, access).await
+        ClientListener::of_node(self, address, node, access).await
+    }
+
+    /// Opens one client listener for the groups of a host. It serves those that are [added](ClientListener::add_group) to it.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub async fn open_on_host<D: 'static, E: 'static>(
+        self,
+        address: impl ToSocketAddrs,
+        host: &Host<D, E>,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        ClientListener::of_host(self, address, host.clone(), access).await
     }
 }
 

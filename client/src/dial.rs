@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::Address;
+use consensus_api::{Address, GroupId};
 use credentials::Socket;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -22,13 +22,14 @@ const HEAD_START: Duration = Duration::from_millis(250);
 struct Target<'a> {
     address: Address,
     cluster: &'a str,
+    group: GroupId,
     credentials: &'a ClientCredentials,
 }
 
 /// Connects to a member of the cluster at an address (`host:port`), within `max`, or says why not.
 pub(crate) async fn dial(
     address: &str,
-    cluster: &str,
+    (cluster, group): (&str, GroupId),
     credentials: &ClientCredentials,
     max: Duration,
 ) -> Result<Socket, String> {
@@ -37,7 +38,7 @@ pub(crate) async fn dial(
     let found = timeout(max, lookup_host(address.to_string())).await;
     let found = found.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
     let found: Vec<_> = found.collect();
-    Target { address, cluster, credentials }.first_that_greets(&found, deadline).await
+    Target { address, cluster, group, credentials }.first_that_greets(&found, deadline).await
 }
 
 impl Target<'_> {
@@ -64,7 +65,7 @@ impl Target<'_> {
         let _ = stream.set_nodelay(true);
         enable_keepalive(&stream);
         let mut socket = self.credentials.secure(stream, &self.address).await?;
-        introduce(&mut socket, self.cluster, self.credentials).await?;
+        introduce(&mut socket, (self.cluster, self.group), self.credentials).await?;
         Ok(socket)
     }
 }
@@ -94,7 +95,12 @@ mod tests {
         // If each address got a share of this hour, the test would time out.
         let deadline = Instant::now() + Duration::from_secs(3600);
         let credentials = ClientCredentials::default();
-        let target = Target { address: addresses[0].into(), cluster: "counters", credentials: &credentials };
+        let target = Target {
+            address: addresses[0].into(),
+            cluster: "counters",
+            group: GroupId::ZERO,
+            credentials: &credentials,
+        };
         let greeted = target.first_that_greets(&addresses, deadline);
         let greeted = timeout(Duration::from_secs(10), greeted).await.expect("soon").unwrap();
         assert!(matches!(greeted, Socket::Plain(stream) if stream.peer_addr().unwrap() == addresses[1]));

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use consensus_api::GroupId;
 use credentials::{Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
@@ -13,11 +14,13 @@ use crate::client_credentials::ClientCredentials;
 use crate::client_tls::refusal_in;
 use crate::connection::write_flushed;
 use crate::keepalive::allow_pauses;
-use crate::wire::{CHALLENGE, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME};
+use crate::wire::{CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME};
 
 const NO_LISTENER: &str = "what listens there is no client port of a cluster";
 const CLOSED: &str = "it closed the connection; it runs version 0.1.0, which knows no secrets, or is no client port of a cluster";
-const FULL: &str = "the member has as many clients as it takes; try another, or later";
+const CLOSED_TO_GROUPS: &str =
+    "it closed the connection; it runs a version that knows no groups, or is no client port of a cluster";
+pub(crate) const FULL: &str = "the member has as many clients as it takes; try another, or later";
 const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client one that it knows";
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str = "it asks for a secret or a certificate; give the client one that it knows";
@@ -27,22 +30,31 @@ const UNPROVEN: &str = "it does not know the client's secret; give it the same o
 /// Introduces a client to the member behind `stream`, or returns why it is not admitted.
 pub(crate) async fn introduce(
     stream: &mut Socket,
-    cluster: &str,
+    (cluster, group): (&str, GroupId),
     credentials: &ClientCredentials,
 ) -> Result<(), String> {
     let secret = credentials.secret.as_ref();
-    // Without a secret, members of every version understand it.
-    let proves = secret.is_some() || credentials.is_operator;
-    let mut hello = if proves { PROVING_MAGIC } else { MAGIC }.to_vec();
+    // The oldest form that will do, so that older members understand it.
+    let names_group = group != GroupId::ZERO;
+    let proves = names_group || secret.is_some() || credentials.is_operator;
+    let (magic, why_closed) = match (names_group, proves) {
+        (true, _) => (GROUP_MAGIC, CLOSED_TO_GROUPS),
+        (false, true) => (PROVING_MAGIC, CLOSED),
+        (false, false) => (MAGIC, CLOSED),
+    };
+    let mut hello = magic.to_vec();
     hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
     hello.extend_from_slice(cluster.as_bytes());
     if !proves {
         send(stream, &hello).await;
         return welcomed(stream).await;
     }
+    if names_group {
+        hello.extend_from_slice(&group.0.to_le_bytes());
+    }
     hello.extend_from_slice(&nonce().map_err(shown)?);
     send(stream, &hello).await;
-    let closed = |error| refusal_in(&error).unwrap_or_else(|| CLOSED.to_owned());
+    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
     let mut challenge = vec![stream.read_u8().await.map_err(closed)?];
     match challenge[0] {
         CHALLENGE => {}
@@ -92,22 +104,26 @@ async fn refusal(stream: &mut Socket) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&reason).into_owned())
 }
 
-/// Greets a client as a member of `cluster`. Returns what the client may do, and its permit to be connected; `None` if it was refused.
+/// Greets a client as a member of `cluster`. `take_permit` gets the group that it names, and may refuse it with a reason. Returns what the
+/// client may do, and its permit to be connected; `None` if it was refused.
 pub(crate) async fn admit<P>(
     stream: &mut Socket,
     cluster: &str,
     access: &ClientAccess,
-    take_permit: impl FnOnce() -> Option<P>,
+    take_permit: impl FnOnce(GroupId) -> Result<P, String>,
 ) -> io::Result<Option<(Permission, P)>> {
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
-    let proves = hello.starts_with(PROVING_MAGIC);
+    let names_group = hello.starts_with(GROUP_MAGIC);
+    let proves = names_group || hello.starts_with(PROVING_MAGIC);
     if !proves && !hello.starts_with(MAGIC) {
         return Ok(None);
     }
     let name = MAGIC.len() + 1..MAGIC.len() + 1 + usize::from(hello[MAGIC.len()]);
-    hello.resize(name.end + if proves { NONCE_BYTES } else { 0 }, 0);
+    let group_bytes = if names_group { size_of::<GroupId>() } else { 0 };
+    hello.resize(name.end + group_bytes + if proves { NONCE_BYTES } else { 0 }, 0);
     stream.read_exact(&mut hello[name.start..]).await?;
+    let group = hello[name.end..][..group_bytes].try_into().map(u32::from_le_bytes);
     let without = match access.without_secret(stream) {
         Ok(without) => without,
         Err(reason) => return refuse(stream, reason).await,
@@ -127,13 +143,16 @@ pub(crate) async fn admit<P>(
         }
         Err(WrongSecret) => return refuse(stream, WRONG_SECRET).await,
     };
-    let Some(permit) = take_permit() else { return refuse(stream, FULL).await };
     let asked = &hello[name];
     // An operator's program may leave out the name.
     if asked != cluster.as_bytes() && !(proves && asked.is_empty()) {
         let asked = String::from_utf8_lossy(asked);
         return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {asked}")).await;
     }
+    let permit = match take_permit(group.map_or(GroupId::ZERO, GroupId)) {
+        Ok(permit) => permit,
+        Err(reason) => return refuse(stream, &reason).await,
+    };
     let welcome: Vec<u8> = [WELCOME].into_iter().chain(proof.into_iter().flatten()).collect();
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
@@ -209,8 +228,8 @@ mod tests {
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
         let [mut client, mut member] = connected().await;
-        let introducing = introduce(&mut client, cluster, credentials);
-        let (told, admitted) = join!(introducing, admit(&mut member, "orchard", access, || Some(())));
+        let introducing = introduce(&mut client, (cluster, GroupId::ZERO), credentials);
+        let (told, admitted) = join!(introducing, admit(&mut member, "orchard", access, |_| Ok(())));
         (told, admitted.unwrap().map(|(permission, ())| permission))
     }
 
@@ -247,8 +266,45 @@ mod tests {
             member.write_all(&proof).await.unwrap();
         };
         let credentials = ClientCredentials::from(secret(1));
-        let (told, ()) = join!(introduce(&mut client, "orchard", &credentials), posing);
+        let (told, ()) = join!(introduce(&mut client, ("orchard", GroupId::ZERO), &credentials), posing);
         assert_eq!(told, Err(UNPROVEN.to_owned()));
+    }
+
+    /// The first message of a client, and what it is told if the member then closes the connection, as one that does not know it does.
+    async fn hello_of(group: u32, credentials: ClientCredentials) -> (Vec<u8>, String) {
+        let [mut client, mut member] = connected().await;
+        member.shutdown().await.unwrap();
+        let told = introduce(&mut client, ("orchard", GroupId(group)), &credentials).await.unwrap_err();
+        drop(client);
+        let mut hello = Vec::new();
+        member.read_to_end(&mut hello).await.unwrap();
+        (hello, told)
+    }
+
+    #[tokio::test]
+    async fn only_another_group_than_0_takes_the_newest_greeting() {
+        assert_eq!(hello_of(0, ClientCredentials::default()).await.0, b"qrclnt01\x07orchard");
+        assert!(hello_of(0, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
+        let (hello, told) = hello_of(0x0107, ClientCredentials::default()).await;
+        assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt03\x07orchard\x07\x01\0\0");
+        assert_eq!(told, CLOSED_TO_GROUPS);
+    }
+
+    #[tokio::test]
+    async fn which_groups_there_are_is_no_business_of_strangers() {
+        let access = ClientAccess::default().secret(Permission::Read, secret(1));
+        let proving = |byte| ClientCredentials::from(secret(byte));
+        for (credentials, reason) in [
+            (proving(1), "no group 7"),
+            (proving(2), WRONG_SECRET),
+            (ClientCredentials::default(), ASKS_FOR_SECRET),
+        ] {
+            let [mut client, mut member] = connected().await;
+            let admitting =
+                admit(&mut member, "orchard", &access, |group| Err::<(), _>(format!("no group {group}")));
+            let (told, _) = join!(introduce(&mut client, ("orchard", GroupId(7)), &credentials), admitting);
+            assert_eq!(told.unwrap_err(), reason);
+        }
     }
 
     /// What both sides make of noise behind a valid beginning: `true` if a side was satisfied.
@@ -259,11 +315,11 @@ mod tests {
             stranger.write_all(to_member).await.unwrap();
             stranger.shutdown().await.unwrap();
             let access = ClientAccess::default().secret(Permission::Read, secret(1));
-            let admitted = admit(&mut member, "orchard", &access, || Some(())).await;
+            let admitted = admit(&mut member, "orchard", &access, |_| Ok(())).await;
             let [mut client, mut stranger] = connected().await;
             stranger.write_all(to_client).await.unwrap();
             stranger.shutdown().await.unwrap();
-            let told = introduce(&mut client, "orchard", &secret(1).into()).await;
+            let told = introduce(&mut client, ("orchard", GroupId::ZERO), &secret(1).into()).await;
             [matches!(admitted, Ok(Some(_))), told.is_ok()]
         })
     }
@@ -271,7 +327,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_noise_is_a_greeting(
-            magic in prop::sample::select(vec![&b""[..], MAGIC, PROVING_MAGIC]),
+            magic in prop::sample::select(vec![&b""[..], MAGIC, PROVING_MAGIC, GROUP_MAGIC]),
             kind in 0..4_u8,
             noise in prop::collection::vec(any::<u8>(), 0..400),
         ) {

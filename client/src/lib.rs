@@ -11,8 +11,8 @@
 //! * [`Endpoint`]: the access to one member. [`InProcess`] wraps a node; [`Remote`] uses TCP. You can write your own.
 //! * [`AdminClient`]: changes the members and shows their status, through the same listeners.
 //! * [`RestoreListener`]: where a node waits for the backup with which it begins.
-//! * [`ClientListener`]: the server side of [`Remote`], beside a node. Bounded in connections, requests, bytes and time.
-//!   `docs/wire-format.md` specifies the protocol between the two.
+//! * [`ClientListener`]: the server side of [`Remote`], beside a node, or beside a host for all its groups. Bounded in connections,
+//!   requests, bytes and time. `docs/wire-format.md` specifies the protocol between the two.
 //!
 //! # Guarantees
 //!
@@ -42,6 +42,7 @@ mod dial;
 mod endpoint;
 mod greeting;
 mod keepalive;
+mod listener;
 #[cfg(feature = "tls")]
 mod listener_tls;
 mod members;
@@ -58,6 +59,7 @@ mod wire;
 
 pub use access::{ClientAccess, Permission};
 pub use admin::AdminClient;
+pub use admin::groups::GroupStatus;
 pub use client::Client;
 pub use client_credentials::ClientCredentials;
 #[cfg(feature = "tls")]
@@ -66,11 +68,11 @@ pub use config::{ClientConfig, ClientListenerConfig};
 pub use credentials::Secret;
 pub use endpoint::{Endpoint, InProcess, Reply, Request};
 pub use keepalive::enable_keepalive;
+pub use listener::ClientListener;
+#[allow(deprecated, reason = "the former name")]
+pub use listener::ClientPort;
 #[cfg(feature = "tls")]
 pub use listener_tls::ListenerTls;
 pub use options::{ClientOptions, ClientPortOptions};
 pub use remote::Remote;
 pub use restore_listener::{BackupUpload, RestoreListener};
-pub use server::ClientListener;
-#[allow(deprecated, reason = "the former name")]
-pub use server::ClientPort;

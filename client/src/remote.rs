@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use consensus_api::{Address, AddressError, Error, NodeId};
+use consensus_api::{Address, AddressError, Error, GroupId, NodeId};
 use credentials::{Secret, Socket};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
@@ -34,6 +34,7 @@ pub struct Remote {
 #[derive(Debug)]
 struct RemoteInner {
     cluster: String,
+    group: GroupId,
     address: String,
     credentials: ClientCredentials,
     connect_max: Duration,
@@ -75,10 +76,26 @@ impl Remote {
         address: String,
         credentials: ClientCredentials,
     ) -> Self {
+        Self::of((cluster, GroupId::ZERO), address, credentials, connect_max)
+    }
+
+    fn of(
+        (cluster, group): (String, GroupId),
+        address: String,
+        credentials: ClientCredentials,
+        connect_max: Duration,
+    ) -> Self {
         let (connection, unresponsive_since) = (Arc::default(), Mutex::default());
         let inner =
-            RemoteInner { cluster, address, credentials, connect_max, connection, unresponsive_since };
+            RemoteInner { cluster, group, address, credentials, connect_max, connection, unresponsive_since };
         Self { inner: Arc::new(inner), leader: Mutex::new(None), unled: Mutex::new(None), hopeless: None }
+    }
+
+    /// The replica of another group at the same address, on a connection of its own. Without this it is that of group 0.
+    #[must_use]
+    pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
+        let RemoteInner { cluster, address, credentials, connect_max, .. } = &*self.inner;
+        Self::of((cluster.clone(), group.into()), address.clone(), credentials.clone(), *connect_max)
     }
 
     /// Members of the cluster of this name, each with its client address, as a [`Client`](crate::Client) takes them.
@@ -104,13 +121,23 @@ impl Remote {
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
         credentials: impl Into<ClientCredentials>,
     ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)> {
-        let (cluster, credentials) = (cluster.into(), credentials.into());
+        Self::members_of_group(cluster, GroupId::ZERO, members, credentials)
+    }
+
+    /// Like [`members_with_credentials`](Self::members_with_credentials), for one of the groups that these hosts serve.
+    pub fn members_of_group(
+        cluster: impl Into<String>,
+        group: impl Into<GroupId>,
+        members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
+        credentials: impl Into<ClientCredentials>,
+    ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)> {
+        let (named, credentials) = ((cluster.into(), group.into()), credentials.into());
         let members: Vec<(NodeId, String)> =
             members.into_iter().map(|(member, address)| (member.into(), address.into())).collect();
         let are_hopeless = members.iter().all(|(_, address)| Address::to_dial(address).is_err());
         members.into_iter().map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
             let hopeless = Address::to_dial(&address).err().filter(|_| are_hopeless);
-            let remote = Self::within(CONNECT_MAX, cluster.clone(), address, credentials.clone());
+            let remote = Self::of(named.clone(), address, credentials.clone(), CONNECT_MAX);
             (member, Arc::new(Self { hopeless, ..remote }))
         })
     }
@@ -141,8 +168,8 @@ impl Remote {
 
     /// Connects anew, for one long exchange, in which the member may pause.
     pub(crate) async fn dial(&self) -> Result<Socket, Error> {
-        let RemoteInner { address, cluster, credentials, connect_max, .. } = &*self.inner;
-        let dialled = dial(address, cluster, credentials, *connect_max).await;
+        let RemoteInner { address, cluster, group, credentials, connect_max, .. } = &*self.inner;
+        let dialled = dial(address, (cluster, *group), credentials, *connect_max).await;
         let socket = dialled.map_err(|problem| self.inner.unreachable(&problem))?;
         allow_pauses(socket.tcp());
         Ok(socket)
@@ -191,7 +218,8 @@ impl RemoteInner {
         mut current: OwnedMutexGuard<Option<Arc<Connection>>>,
     ) -> Result<Arc<Connection>, Error> {
         let begun = Instant::now();
-        let connected = dial(&self.address, &self.cluster, &self.credentials, self.connect_max).await;
+        let connected =
+            dial(&self.address, (&self.cluster, self.group), &self.credentials, self.connect_max).await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
         let stream = connected.map_err(|problem| self.unreachable(&problem))?;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError};
+use consensus_api::{ClusterName, Engine, Error, GroupId, LogStorage, NodeId, StateMachine, StorageError};
 use credentials::{Reader, Writer};
 use futures::future::{Either, select};
 use node::{BackupError, NewCluster, restore_backup};
@@ -219,7 +219,8 @@ async fn greet(
     enable_keepalive(&stream);
     let greeting = async {
         let mut socket = access.secure(stream).await.ok()?;
-        let (permission, ()) = admit(&mut socket, cluster.as_str(), access, || Some(())).await.ok()??;
+        let only_0 = |group| if group == GroupId::ZERO { Ok(()) } else { Err(WAITS.to_owned()) };
+        let (permission, ()) = admit(&mut socket, cluster.as_str(), access, only_0).await.ok()??;
         Some((permission, socket))
     };
     let (permission, socket) = timeout(STEP_MAX, greeting).await.ok()??;

@@ -1,164 +1,125 @@
-//! [`ClientListener`]: accepts the requests of clients over TCP, beside a member.
+//! [`Server`]: serves the requests of the clients that a listener has admitted to one group.
 
 #[cfg(test)]
 mod tests;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, Membership, Queryable};
-use credentials::{Reader, Writer};
+use consensus_api::{Error, GroupId, Membership, PeerConnection, Queryable};
+use credentials::{Reader, Socket, Writer};
 use futures::FutureExt;
-use node::{Node, SessionAnswer};
+use futures::future::BoxFuture;
+use node::{Host, Node, SessionAnswer, Status};
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::accept::accept;
-use crate::access::{ClientAccess, Permission};
+use crate::access::Permission;
 use crate::admin::backup::send_backup;
 use crate::admin::call::AdminCall;
 use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
 use crate::config::ClientListenerConfig;
 use crate::connection::write_flushed;
 use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
-use crate::greeting::admit;
-use crate::keepalive::enable_keepalive;
-use crate::options::ClientPortOptions;
 use crate::panics::log_panic;
 use crate::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
 
-/// A member's client listener: accepts requests until it is dropped.
-///
-/// Whom it admits, and whether it encrypts, is decided by [`ClientAccess`]. Invalid bytes close their connection.
-#[derive(Debug)]
-pub struct ClientListener {
-    address: SocketAddr,
-    accepting: JoinHandle<()>,
-}
-
-/// The former name of [`ClientListener`].
-#[deprecated(note = "it is called `ClientListener`")]
-pub type ClientPort = ClientListener;
-
-impl ClientListener {
-    /// Opens the listener on a node. Port 0 lets the system choose one.
-    ///
-    /// # Errors
-    /// As for [`ClientListenerConfig::open`], which has all options and their ranges.
-    pub async fn open<S: Queryable, D: 'static>(
-        address: impl ToSocketAddrs,
-        node: Node<S, D>,
-        options: ClientPortOptions,
-    ) -> io::Result<Self> {
-        ClientListenerConfig::from(options).open(address, node).await
-    }
-
-    pub(crate) async fn open_as<S: Queryable, D: 'static>(
-        options: ClientListenerConfig,
-        address: impl ToSocketAddrs,
-        node: Node<S, D>,
-        access: ClientAccess,
-    ) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
-        if access.is_open_to(Permission::Write) && !address.ip().to_canonical().is_loopback() {
-            tracing::warn!(
-                node = node.id().0,
-                "clients need neither secret nor certificate at {address}: any host that reaches it can write; set one with `ClientAccess`"
-            );
-        }
-        let shared = Arc::new(Shared {
-            requests: RequestBudget::new(options.bytes_max),
-            answers: AnswerBudget::new(options.answers_bytes_max),
-            frame_bytes_max: node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES,
-            cluster: node.cluster().to_string(),
-            access,
-            clients: Arc::default(),
-            node,
-            options,
-        });
-        let greetings_max = shared.options.connections_max;
-        let node = shared.node.clone();
-        let serve = move |stream, is_admitted| serve(stream, shared.clone(), is_admitted);
-        let accepting = node.supervise("its client listener", accept(listener, greetings_max, serve));
-        Ok(Self { address, accepting: tokio::spawn(accepting) })
-    }
-
-    /// The address that it listens on.
-    pub const fn local_addr(&self) -> SocketAddr {
-        self.address
-    }
-}
-
-impl Drop for ClientListener {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
-struct Shared<S: Queryable, D> {
-    node: Node<S, D>,
-    cluster: String,
-    access: ClientAccess,
-    /// How many were admitted.
-    clients: Arc<AtomicUsize>,
-    options: ClientListenerConfig,
-    frame_bytes_max: usize,
+/// The limits of a listener, which its groups share.
+pub(crate) struct Limits {
+    pub(crate) options: ClientListenerConfig,
     requests: RequestBudget,
-    answers: AnswerBudget,
+    pub(crate) answers: AnswerBudget,
 }
 
-/// Counts a client as admitted, until this is dropped.
-struct ClientPermit(Arc<AtomicUsize>);
-
-impl ClientPermit {
-    fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
-        let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
-        clients.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(clients.clone()))
+impl Limits {
+    pub(crate) fn new(options: ClientListenerConfig) -> Self {
+        let requests = RequestBudget::new(options.bytes_max);
+        Self { requests, answers: AnswerBudget::new(options.answers_bytes_max), options }
     }
 }
 
-impl Drop for ClientPermit {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Relaxed);
+/// A [`Host`] of any engine.
+pub(crate) trait AnyHost: Send + Sync {
+    /// The groups that have a log there, served or not.
+    fn groups(&self) -> Vec<GroupId>;
+
+    fn connections(&self) -> Vec<PeerConnection>;
+}
+
+impl<D, E> AnyHost for Host<D, E> {
+    fn groups(&self) -> Vec<GroupId> {
+        Self::groups(self)
+    }
+
+    fn connections(&self) -> Vec<PeerConnection> {
+        self.status().connections
     }
 }
 
-async fn serve<S: Queryable, D: 'static>(
-    stream: TcpStream,
-    shared: Arc<Shared<S, D>>,
-    is_admitted: Arc<AtomicBool>,
-) {
-    let _ = stream.set_nodelay(true);
-    enable_keepalive(&stream);
-    let frame_max = shared.options.frame_max;
-    let take_permit = || {
-        let permit = ClientPermit::take(&shared.clients, shared.options.connections_max);
-        is_admitted.store(permit.is_some(), Relaxed);
-        permit
-    };
-    let greeting = async {
-        let mut socket = shared.access.secure(stream).await?;
-        let admitted = admit(&mut socket, &shared.cluster, &shared.access, take_permit).await?;
-        io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
-    };
-    let Ok(Ok(Some(((permission, _permit), socket)))) = timeout(frame_max, greeting).await else { return };
-    let (reader, writer) = socket.into_split();
-    let options = shared.options.clone();
-    let (replies, queue) = mpsc::channel(shared.options.requests_max.clamp(1, Semaphore::MAX_PERMITS));
-    tokio::select! {
-        () = take_requests(reader, shared, permission, replies) => {}
-        () = write(writer, queue, &options) => {}
+/// A [`Server`] of any state machine.
+pub(crate) trait Service: Send + Sync {
+    /// Serves a connection until it ends.
+    fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()>;
+
+    /// Ends all its connections.
+    fn close(&self);
+
+    fn status(&self) -> Status;
+}
+
+pub(crate) struct Server<S: Queryable, D> {
+    node: Node<S, D>,
+    /// `None` if the listener was opened on a node.
+    host: Option<Arc<dyn AnyHost>>,
+    limits: Arc<Limits>,
+    frame_bytes_max: usize,
+    is_closed: watch::Sender<bool>,
+}
+
+impl<S: Queryable, D> Server<S, D> {
+    pub(crate) fn new(node: Node<S, D>, host: Option<Arc<dyn AnyHost>>, limits: Arc<Limits>) -> Self {
+        let frame_bytes_max = node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
+        Self { node, host, limits, frame_bytes_max, is_closed: watch::Sender::new(false) }
+    }
+
+    /// The node's status with the connections to its members: a group leaves them to its host, and operators need them before a removal.
+    fn whole_status(&self) -> Status {
+        let mut status = self.node.status();
+        if let Some(host) = self.host.as_ref().filter(|_| status.connections.is_empty()) {
+            status.connections = host.connections();
+            status.connections.retain(|connection| status.membership.contains(connection.peer));
+        }
+        status
+    }
+}
+
+impl<S: Queryable, D: 'static> Service for Server<S, D> {
+    fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (reader, writer) = socket.into_split();
+            let (options, mut is_closed) = (&self.limits.options, self.is_closed.subscribe());
+            let (replies, queue) = mpsc::channel(options.requests_max.clamp(1, Semaphore::MAX_PERMITS));
+            tokio::select! {
+                () = take_requests(reader, self.clone(), permission, replies) => {}
+                () = write(writer, queue, options) => {}
+                _ = is_closed.wait_for(|is_closed| *is_closed) => {}
+            }
+        })
+    }
+
+    fn close(&self) {
+        self.is_closed.send_replace(true);
+    }
+
+    fn status(&self) -> Status {
+        self.node.status()
     }
 }
 
@@ -176,37 +137,37 @@ pub(crate) enum Held {
 
 async fn take_requests<S: Queryable, D: 'static>(
     mut reader: Reader,
-    shared: Arc<Shared<S, D>>,
+    server: Arc<Server<S, D>>,
     permission: Permission,
     replies: mpsc::Sender<Outgoing>,
 ) {
     let mut under_way = JoinSet::new();
     loop {
-        while under_way.len() >= shared.options.requests_max.max(1) {
+        while under_way.len() >= server.limits.options.requests_max.max(1) {
             under_way.join_next().await;
         }
-        let Some((contents, share)) = next_frame(&mut reader, &shared, &mut under_way).await else { break };
+        let Some((contents, share)) = next_frame(&mut reader, &server, &mut under_way).await else { break };
         let Ok((number, call)) = wire::decode_call(contents) else { break };
-        let (shared, replies) = (shared.clone(), replies.clone());
+        let (server, replies) = (server.clone(), replies.clone());
         under_way.spawn(async move {
             let only_reads = needed(&call) == Permission::Read;
             let serving = async {
-                let (answered, counted) = answered(&shared, (number, call), permission, &replies).await;
+                let (answered, counted) = answered(&server, (number, call), permission, &replies).await;
                 // Released now, because a client that does not read must not delay the requests of others.
                 drop(share);
                 let unled = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
-                let reason = if unled { shared.node.status().why_no_leader() } else { None };
+                let reason = if unled { server.node.status().why_no_leader() } else { None };
                 outgoing(
                     number,
                     only_reads,
                     (answered, counted),
                     &reason.unwrap_or_default(),
-                    &shared.answers,
+                    &server.limits.answers,
                 )
             };
             // The service's own code runs in here, such as the decoder of its queries.
             let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
-                log_panic(&format!("a client's request to node {}", shared.node.id()), &*panic);
+                log_panic(&format!("a client's request to node {}", server.node.id()), &*panic);
                 after_panic(number, only_reads)
             });
             // The client may have disconnected.
@@ -236,7 +197,7 @@ const fn needed(call: &Call) -> Permission {
 
 /// The answer, and its share of the budget if it has one already.
 async fn answered<S: Queryable, D>(
-    shared: &Shared<S, D>,
+    server: &Server<S, D>,
     (number, call): (u64, Call),
     permission: Permission,
     replies: &mpsc::Sender<Outgoing>,
@@ -249,28 +210,28 @@ async fn answered<S: Queryable, D>(
             ),
         }),
         Call::Request(Request::Query { level, query }) => {
-            let answers = shared.answers.clone();
-            let kept = run_query(&shared.node, level, query, move |answer| count(answer, &answers)).await;
+            let answers = server.limits.answers.clone();
+            let kept = run_query(&server.node, level, query, move |answer| count(answer, &answers)).await;
             kept.map(|(answer, share)| {
                 counted = share;
                 Reply::Query(answer)
             })
         }
         Call::Request(Request::Session { op, command }) => {
-            let answers = shared.answers.clone();
+            let answers = server.limits.answers.clone();
             let keep = move |answer| count_in_session(answer, &answers);
-            shared.node.propose_in_session_with(op, command, keep).await.and_then(|(index, kept)| {
+            server.node.propose_in_session_with(op, command, keep).await.and_then(|(index, kept)| {
                 let (answer, share) = kept?;
                 counted = share;
                 Ok(Reply::Session(index, answer))
             })
         }
         Call::Admin(AdminCall::Backup { is_local }) => {
-            send_backup(&shared.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
+            send_backup(&server.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
         }
-        Call::Admin(call) => call.carry_out(&shared.node).await.map(Reply::Query),
+        Call::Admin(call) => call.carry_out(&server.node, || server.whole_status()).await.map(Reply::Query),
     };
-    ((shared.node.known_leader(), reply), counted)
+    ((server.node.known_leader(), reply), counted)
 }
 
 /// Gives the answer to a query its share, or drops it. The node answers all queries that wait in a row: if their tasks counted them, all
@@ -304,7 +265,7 @@ const UNCOUNTED_BYTES_MAX: usize = 256;
 const NOT_READ: &str = "there was no room for its answer, because clients have not read earlier ones";
 
 /// The answer as a frame, if there is room for it. Otherwise it is dropped, and the client gets an error and retries.
-fn outgoing(
+pub(crate) fn outgoing(
     number: u64,
     only_reads: bool,
     ((leader, reply), counted): (Answered, Option<AnswerShare>),
@@ -330,13 +291,13 @@ fn outgoing(
 /// The next request's frame. `None` at the end of the connection: closed, idle, or invalid.
 async fn next_frame<S: Queryable, D>(
     reader: &mut Reader,
-    shared: &Shared<S, D>,
+    server: &Server<S, D>,
     under_way: &mut JoinSet<()>,
 ) -> Option<(Bytes, RequestShare)> {
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
-        let read = timeout(shared.options.idle_max, &mut reading).await;
+        let read = timeout(server.limits.options.idle_max, &mut reading).await;
         while under_way.try_join_next().is_some() {}
         match read {
             Ok(read) => {
@@ -349,14 +310,14 @@ async fn next_frame<S: Queryable, D>(
         }
     }
     let (len, checksum) = wire::header(&header).ok()?;
-    if len > shared.frame_bytes_max {
+    if len > server.frame_bytes_max {
         return None;
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
-    within(shared.options.frame_max, reader.read_exact(&mut contents)).await?;
+    within(server.limits.options.frame_max, reader.read_exact(&mut contents)).await?;
     // Only now: a client that announces much and sends little must not take the budget from others.
-    let share = shared.requests.share(len).await?;
-    within(shared.options.frame_max, read_rest(reader, &mut contents, len)).await?;
+    let share = server.limits.requests.share(len).await?;
+    within(server.limits.options.frame_max, read_rest(reader, &mut contents, len)).await?;
     wire::check(&contents, checksum).ok()?;
     Some((contents.into(), share))
 }

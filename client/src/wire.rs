@@ -10,6 +10,9 @@
 //! client  u8 0: it has no secret;  or u8 1, HMAC-SHA256 with its secret over both messages
 //! member  u8 0: welcome, and if the client has proven a secret, the member's own HMAC;  or a refusal
 //!
+//! or, for another group than 0, the same after:
+//! client  8 bytes "qrclnt03"; u8 length and name of the cluster; u32 group; 16 random bytes
+//!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
 //!   u64  number: a reply bears its request's
@@ -33,7 +36,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::{Error, Index, NodeId, SessionId, SessionOp};
+use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp};
 use node::{ReadLevel, SessionAnswer};
 
 use crate::admin::call::AdminCall;
@@ -41,6 +44,9 @@ use crate::endpoint::{Reply, Request};
 
 pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
 pub(crate) const PROVING_MAGIC: &[u8; 8] = b"qrclnt02";
+pub(crate) const GROUP_MAGIC: &[u8; 8] = b"qrclnt03";
+/// What a client names that only asks which groups there are.
+pub(crate) const NO_GROUP: GroupId = GroupId(u32::MAX);
 pub(crate) const WELCOME: u8 = 0;
 pub(crate) const REFUSED: u8 = 1;
 pub(crate) const CHALLENGE: u8 = 2;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Error, Membership, NodeId, Queryable};
-use node::Node;
+use node::{Node, Status};
 
 use crate::access::Permission;
 use crate::admin::status;
@@ -40,16 +40,19 @@ pub(crate) enum AdminCall {
     Restore,
     /// Asks whether the node waits for a backup.
     AwaitsBackup,
+    /// Asks for the groups of a host, on a connection that names none.
+    Groups,
 }
 
 const RUNS: &str =
     "this node runs already, and a backup begins a new cluster; name a node that waits for one";
+const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names none";
 
 impl AdminCall {
     /// What a client must be allowed to do.
     pub(crate) const fn permission(&self) -> Permission {
         match self {
-            Self::Status | Self::Members => Permission::Read,
+            Self::Status | Self::Members | Self::Groups => Permission::Read,
             _ => Permission::Administer,
         }
     }
@@ -64,7 +67,7 @@ impl AdminCall {
 
     /// Whether it changes nothing, so that it may be retried.
     pub(crate) const fn only_reads(&self) -> bool {
-        matches!(self, Self::Status | Self::Members)
+        matches!(self, Self::Status | Self::Members | Self::Groups)
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
@@ -82,6 +85,7 @@ impl AdminCall {
             Self::Backup { is_local: true } => (11, None, ""),
             Self::Restore => (12, None, ""),
             Self::AwaitsBackup => (13, None, ""),
+            Self::Groups => (14, None, ""),
         };
         out.put_u8(kind);
         out.put_u8(u8::from(node.is_some()));
@@ -108,19 +112,25 @@ impl AdminCall {
             10 | 11 => Self::Backup { is_local: kind == 11 },
             12 => Self::Restore,
             13 => Self::AwaitsBackup,
+            14 => Self::Groups,
             _ => return Err(WireError("an unknown admin call")),
         })
     }
 
     /// Carries it out on this node, which asks the leader if it has to.
-    pub(crate) async fn carry_out<S: Queryable, D>(self, node: &Node<S, D>) -> Result<Bytes, Error> {
+    pub(crate) async fn carry_out<S: Queryable, D>(
+        self,
+        node: &Node<S, D>,
+        status: impl FnOnce() -> Status,
+    ) -> Result<Bytes, Error> {
         match self {
-            Self::Status => return Ok(status::encode(&node.status())),
+            Self::Status => return Ok(status::encode(&status())),
             Self::Members => return Ok(node.members().await?.encode()),
             Self::TakeSnapshot => {
                 return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
             }
             Self::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
+            Self::Groups => return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() }),
             Self::Backup { .. } | Self::Restore => return Err(Error::Refused { reason: RUNS.to_owned() }),
             Self::AddLearner { node: other, address } => node.add_learner(other, address).await,
             Self::Promote { node: other } => node.promote(other).await,
@@ -163,6 +173,7 @@ mod tests {
             AdminCall::Backup { is_local: true },
             AdminCall::Restore,
             AdminCall::AwaitsBackup,
+            AdminCall::Groups,
         ] {
             assert_eq!(AdminCall::decode(form(&call)), Ok(call));
         }
@@ -177,7 +188,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(kind in 0..15_u8, noise: Vec<u8>) {
+        fn no_bytes_panic(kind in 0..16_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

@@ -2,22 +2,24 @@
 
 pub(crate) mod backup;
 pub(crate) mod call;
+pub(crate) mod groups;
 mod status;
 
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use consensus_api::{Error, Index, Membership, NodeId};
+use consensus_api::{Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
 use node::Status;
 use tokio::time::timeout;
 
 use crate::admin::call::AdminCall;
+use crate::admin::groups::GroupStatus;
 use crate::client_credentials::ClientCredentials;
 use crate::endpoint::Reply;
 use crate::remote::Remote;
-use crate::wire::{Call, WireError};
+use crate::wire::{Call, NO_GROUP, WireError};
 
 /// Administers a cluster, whatever service it runs, through the [`ClientListener`](crate::ClientListener)s of its members.
 ///
@@ -74,16 +76,34 @@ impl AdminClient {
         Self { members: addresses.into_iter().map(Into::into).map(member).collect() }
     }
 
+    /// Administers another group of the same hosts. Without this it is group 0.
+    #[must_use]
+    pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
+        let group = group.into();
+        Self {
+            members: self
+                .members
+                .iter()
+                .map(|(address, remote)| (address.clone(), remote.in_group(group)))
+                .collect(),
+        }
+    }
+
     /// The status of each member, by its address, in the order in which they were given.
     pub async fn statuses(&self) -> Vec<(&str, Result<Status, Error>)> {
         let statuses = self.members.iter().map(async |(address, remote)| {
-            let hung = || Err(Error::unreachable(address, "it does not answer"));
-            let answer =
-                timeout(STATUS_MAX, ask(remote, &AdminCall::Status)).await.unwrap_or_else(|_| hung());
-            let status = answer.and_then(|answer| status::decode(answer).map_err(invalid));
-            (address.as_str(), status)
+            (address.as_str(), ask_briefly((address, remote), &AdminCall::Status, status::decode).await)
         });
         join_all(statuses).await
+    }
+
+    /// The groups of each host in ascending order, by its address, in the order in which they were given. A single node has group 0.
+    pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
+        let lists = self.members.iter().map(async |(address, remote)| {
+            let host = remote.in_group(NO_GROUP);
+            (address.as_str(), ask_briefly((address, &host), &AdminCall::Groups, groups::decode).await)
+        });
+        join_all(lists).await
     }
 
     /// The members, as the leader knows them now.
@@ -199,6 +219,16 @@ async fn ask(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
         Reply::Query(answer) => Ok(answer),
         Reply::Session(..) => Err(invalid(WireError("an answer to another request"))),
     }
+}
+
+/// Asks a member for what it knows by itself.
+async fn ask_briefly<T>(
+    (address, remote): (&str, &Remote),
+    call: &AdminCall,
+    decode: fn(Bytes) -> Result<T, WireError>,
+) -> Result<T, Error> {
+    let hung = |_| Err(Error::unreachable(address, "it does not answer"));
+    decode(timeout(STATUS_MAX, ask(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
 }
 
 fn invalid(error: WireError) -> Error {

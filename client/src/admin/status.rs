@@ -26,7 +26,8 @@ use node::{Removal, Status, StoreRefusal};
 use crate::connection::lock;
 use crate::wire::WireError;
 
-const ROLES: [Role; 5] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
+pub(super) const ROLES: [Role; 5] =
+    [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
 const REACHES: [(Reach, &str); 3] =
     [(Reach::Untried, "untried"), (Reach::Open, "open"), (Reach::Closed, "closed")];
 /// Their position is their number on the wire. New ones are added at the end.
@@ -172,17 +173,17 @@ fn engine_name(name: String) -> Result<&'static str, WireError> {
     Ok(name)
 }
 
-fn put_text(text: &str, out: &mut BytesMut) {
+pub(super) fn put_text(text: &str, out: &mut BytesMut) {
     out.put_u32_le(text.len() as u32);
     out.put_slice(text.as_bytes());
 }
 
-fn put_list<T>(items: &[T], out: &mut BytesMut, put: impl Fn(&T, &mut BytesMut)) {
+pub(super) fn put_list<T>(items: &[T], out: &mut BytesMut, put: impl Fn(&T, &mut BytesMut)) {
     out.put_u32_le(items.len() as u32);
     items.iter().for_each(|item| put(item, out));
 }
 
-fn put_option<T>(value: Option<T>, out: &mut BytesMut, put: impl FnOnce(T, &mut BytesMut)) {
+pub(super) fn put_option<T>(value: Option<T>, out: &mut BytesMut, put: impl FnOnce(T, &mut BytesMut)) {
     out.put_u8(value.is_some().into());
     if let Some(value) = value {
         put(value, out);
@@ -194,12 +195,12 @@ fn get_bytes(from: &mut Bytes) -> Result<Bytes, WireError> {
     if len > from.len() { Err(WireError("a status is cut short")) } else { Ok(from.split_to(len)) }
 }
 
-fn get_text(from: &mut Bytes) -> Result<String, WireError> {
+pub(super) fn get_text(from: &mut Bytes) -> Result<String, WireError> {
     Ok(String::from_utf8_lossy(&get_bytes(from)?).into_owned())
 }
 
 /// The items are read one by one, so a false length allocates nothing.
-fn get_list<T>(
+pub(super) fn get_list<T>(
     from: &mut Bytes,
     mut get: impl FnMut(&mut Bytes) -> Result<T, WireError>,
 ) -> Result<Vec<T>, WireError> {
@@ -210,7 +211,7 @@ fn get_list<T>(
     Ok(items)
 }
 
-fn get_option<T>(
+pub(super) fn get_option<T>(
     from: &mut Bytes,
     get: impl FnOnce(&mut Bytes) -> Result<T, WireError>,
 ) -> Result<Option<T>, WireError> {

@@ -35,11 +35,11 @@ async fn greet_at(
     let calling = async {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut socket = credentials.secure(stream, &format!("{host}:6400").parse().unwrap()).await?;
-        introduce(&mut socket, "orchard", credentials).await
+        introduce(&mut socket, ("orchard", consensus_api::GroupId::ZERO), credentials).await
     };
     let answering = async {
         let mut socket = access.secure(listener.accept().await.unwrap().0).await.ok()?;
-        let admitted = admit(&mut socket, "orchard", access, || Some(())).await.ok()??;
+        let admitted = admit(&mut socket, "orchard", access, |_| Ok(())).await.ok()??;
         Some(admitted.0)
     };
     join!(calling, answering)

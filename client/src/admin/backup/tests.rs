@@ -27,7 +27,7 @@ async fn greeted(member: &TcpListener) -> Socket {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
     let mut socket = Socket::Plain(stream);
-    admit(&mut socket, "trees", &operators(), || Some(())).await.unwrap().unwrap();
+    admit(&mut socket, "trees", &operators(), |_| Ok(())).await.unwrap().unwrap();
     socket
 }
 

@@ -1,0 +1,105 @@
+//! [`GroupStatus`]: a line in the list of a host's groups, and its byte form.
+//!
+//! ```text
+//! list of groups   u32 group   text role, empty if none   u8 0, or u8 1 and u64 leader   u64 term   u64 applied   u8 has stopped
+//! ```
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::{GroupId, Index, NodeId, Role};
+use node::Status;
+
+use crate::admin::status::{ROLES, get_list, get_option, get_text, put_list, put_option, put_text};
+use crate::wire::WireError;
+
+/// What a host says of one of its groups. See [`AdminClient::groups`](crate::AdminClient::groups).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The group.
+    pub group: GroupId,
+    /// The role of the host's replica. `None` if the group has a log there, but the listener does not serve it: then nothing else is known.
+    pub role: Option<Role>,
+    /// The leader, as far as the replica knows.
+    pub leader: Option<NodeId>,
+    /// The round of the replica's generation.
+    pub term: u64,
+    /// The last entry that it has applied.
+    pub applied: Index,
+    /// Whether it has stopped. Its [`Status`] says why.
+    pub has_stopped: bool,
+}
+
+impl GroupStatus {
+    pub(crate) const fn unserved(group: GroupId) -> Self {
+        Self { group, role: None, leader: None, term: 0, applied: Index::ZERO, has_stopped: false }
+    }
+
+    pub(crate) const fn of(group: GroupId, status: &Status) -> Self {
+        let Status { role, leader, generation, applied, .. } = *status;
+        Self {
+            group,
+            role: Some(role),
+            leader,
+            term: generation.round,
+            applied,
+            has_stopped: status.stopped.is_some(),
+        }
+    }
+}
+
+pub(crate) fn encode(groups: &[GroupStatus]) -> Bytes {
+    let mut out = BytesMut::new();
+    put_list(groups, &mut out, |status, out| {
+        out.put_u32_le(status.group.0);
+        put_text(status.role.map_or("", |role| role.as_str()), out);
+        put_option(status.leader, out, |leader, out| out.put_u64_le(leader.0));
+        out.put_u64_le(status.term);
+        out.put_u64_le(status.applied.0);
+        out.put_u8(status.has_stopped.into());
+    });
+    out.freeze()
+}
+
+pub(crate) fn decode(mut from: Bytes) -> Result<Vec<GroupStatus>, WireError> {
+    get_list(&mut from, |from| {
+        let (group, name) = (GroupId(from.try_get_u32_le()?), get_text(from)?);
+        let role = ROLES.into_iter().find(|known| known.as_str() == name);
+        if role.is_none() && !name.is_empty() {
+            return Err(WireError("an unknown role"));
+        }
+        let leader = get_option(from, |from| Ok(NodeId(from.try_get_u64_le()?)))?;
+        let (term, applied) = (from.try_get_u64_le()?, Index(from.try_get_u64_le()?));
+        Ok(GroupStatus { group, role, leader, term, applied, has_stopped: from.try_get_u8()? != 0 })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn samples() -> Vec<GroupStatus> {
+        let (group, leader, applied) = (GroupId(u32::MAX - 1), Some(NodeId(3)), Index(9));
+        let served =
+            GroupStatus { group, role: Some(Role::Learner), leader, term: 4, applied, has_stopped: true };
+        vec![GroupStatus::unserved(GroupId(7)), served]
+    }
+
+    #[test]
+    fn a_list_comes_back_and_no_part_of_it_passes_for_one() {
+        let bytes = encode(&samples());
+        assert_eq!(decode(bytes.clone()), Ok(samples()));
+        assert!((0..bytes.len()).all(|len| decode(bytes.slice(..len)).is_err()));
+    }
+
+    proptest! {
+        #[test]
+        fn no_bytes_panic(at: prop::sample::Index, byte: u8, noise: Vec<u8>) {
+            let mut bytes = encode(&samples()).to_vec();
+            *at.get_mut(&mut bytes) = byte;
+            let _ = decode(bytes.into());
+            let _ = decode(noise.into());
+        }
+    }
+}

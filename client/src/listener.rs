@@ -1,0 +1,255 @@
+//! [`ClientListener`]: accepts clients over TCP, beside a member or a host, and hands each to the group that it names.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable};
+use credentials::Socket;
+use futures::future::BoxFuture;
+use node::{Host, Node};
+use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::accept::accept;
+use crate::access::{ClientAccess, Permission};
+use crate::admin::call::AdminCall;
+use crate::admin::groups::{self, GroupStatus};
+use crate::config::ClientListenerConfig;
+use crate::connection::{lock, read_frame, write_flushed};
+use crate::endpoint::Reply;
+use crate::greeting::{FULL, admit};
+use crate::keepalive::enable_keepalive;
+use crate::options::ClientPortOptions;
+use crate::server::{AnyHost, Limits, Server, Service, outgoing};
+use crate::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
+
+/// The client listener of a member, or of a host with all its groups: accepts requests until it is dropped.
+///
+/// Whom it admits, and whether it encrypts, is decided by [`ClientAccess`]. That and the limits hold for all its groups together. Invalid
+/// bytes close their connection.
+pub struct ClientListener {
+    address: SocketAddr,
+    port: Arc<Port>,
+    accepting: JoinHandle<()>,
+}
+
+/// The former name of [`ClientListener`].
+#[deprecated(note = "it is called `ClientListener`")]
+pub type ClientPort = ClientListener;
+
+/// What the connections of a listener share.
+struct Port {
+    cluster: ClusterName,
+    node: NodeId,
+    access: ClientAccess,
+    /// How many were admitted.
+    clients: Arc<AtomicUsize>,
+    limits: Arc<Limits>,
+    served: Mutex<BTreeMap<GroupId, Arc<dyn Service>>>,
+    /// `None` if it was opened on a node.
+    host: Option<Arc<dyn AnyHost>>,
+}
+
+impl ClientListener {
+    /// Opens the listener on a node. Port 0 lets the system choose one.
+    ///
+    /// # Errors
+    /// As for [`ClientListenerConfig::open`], which has all options and their ranges.
+    pub async fn open<S: Queryable, D: 'static>(
+        address: impl ToSocketAddrs,
+        node: Node<S, D>,
+        options: ClientPortOptions,
+    ) -> io::Result<Self> {
+        ClientListenerConfig::from(options).open(address, node).await
+    }
+
+    pub(crate) async fn of_node<S: Queryable, D: 'static>(
+        options: ClientListenerConfig,
+        address: impl ToSocketAddrs,
+        node: Node<S, D>,
+        access: ClientAccess,
+    ) -> io::Result<Self> {
+        let port = Port::new((node.cluster().clone(), node.id()), options, access, None);
+        port.serve_group(node.clone());
+        let (address, accepting) = port.listen(address).await?;
+        Ok(Self { address, port, accepting: tokio::spawn(node.supervise("its client listener", accepting)) })
+    }
+
+    pub(crate) async fn of_host<D: 'static, E: 'static>(
+        options: ClientListenerConfig,
+        address: impl ToSocketAddrs,
+        host: Host<D, E>,
+        access: ClientAccess,
+    ) -> io::Result<Self> {
+        let owner = (host.cluster().clone(), host.id());
+        let port = Port::new(owner, options, access, Some(Arc::new(host)));
+        let (address, accepting) = port.listen(address).await?;
+        Ok(Self { address, port, accepting: tokio::spawn(accepting) })
+    }
+
+    /// The address that it listens on.
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves the clients that name the [group](Node::group) of this node. The groups of a listener may have different state machines.
+    /// An earlier node of that group is replaced, and its clients connect anew.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the node belongs to another cluster or host than the listener.
+    pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
+        let Port { cluster, node: id, .. } = &*self.port;
+        if (node.cluster(), node.id()) != (cluster, *id) {
+            let (other, of) = (node.id(), node.cluster());
+            let reason = format!(
+                "this listener is that of node {id} of {cluster}, not of node {other} of {of}; open another one"
+            );
+            return Err(Error::Refused { reason });
+        }
+        self.port.serve_group(node);
+        Ok(())
+    }
+
+    /// Closes the connections of this group's clients, refuses further ones, and drops its node. Returns whether it was served.
+    pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
+        let removed = lock(&self.port.served).remove(&group.into());
+        removed.inspect(|service| service.close()).is_some()
+    }
+}
+
+impl Drop for ClientListener {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+impl fmt::Debug for ClientListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientListener").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Port {
+    fn new(
+        (cluster, node): (ClusterName, NodeId),
+        options: ClientListenerConfig,
+        access: ClientAccess,
+        host: Option<Arc<dyn AnyHost>>,
+    ) -> Arc<Self> {
+        let (clients, limits) = (Arc::default(), Arc::new(Limits::new(options)));
+        Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host })
+    }
+
+    /// Binds the address. Returns it, and the task that accepts.
+    async fn listen(
+        self: &Arc<Self>,
+        address: impl ToSocketAddrs,
+    ) -> io::Result<(SocketAddr, BoxFuture<'static, ()>)> {
+        let listener = TcpListener::bind(address).await?;
+        let address = listener.local_addr()?;
+        if self.access.is_open_to(Permission::Write) && !address.ip().to_canonical().is_loopback() {
+            tracing::warn!(
+                node = self.node.0,
+                "clients need neither secret nor certificate at {address}: any host that reaches it can write; set one with `ClientAccess`"
+            );
+        }
+        let port = self.clone();
+        let serve = move |stream, is_admitted| port.clone().serve(stream, is_admitted);
+        Ok((address, Box::pin(accept(listener, self.limits.options.connections_max, serve))))
+    }
+
+    fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
+        let (group, service) =
+            (node.group(), Arc::new(Server::new(node, self.host.clone(), self.limits.clone())));
+        let replaced = lock(&self.served).insert(group, service);
+        replaced.inspect(|service| service.close());
+    }
+
+    /// What serves the clients that name this group; `None` for those that name none.
+    fn service(&self, group: GroupId) -> Result<Option<Arc<dyn Service>>, String> {
+        let service = lock(&self.served).get(&group).cloned();
+        if service.is_some() || group == NO_GROUP {
+            return Ok(service);
+        }
+        Err(format!("it does not serve group {group}; name one that it serves: `quorate groups` lists them"))
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream, is_admitted: Arc<AtomicBool>) {
+        let _ = stream.set_nodelay(true);
+        enable_keepalive(&stream);
+        let options = &self.limits.options;
+        let take = |group| {
+            let service = self.service(group)?;
+            let permit = ClientPermit::take(&self.clients, options.connections_max).ok_or(FULL)?;
+            is_admitted.store(true, Relaxed);
+            Ok((service, permit))
+        };
+        let greeting = async {
+            let mut socket = self.access.secure(stream).await?;
+            let admitted = admit(&mut socket, self.cluster.as_str(), &self.access, take).await?;
+            io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
+        };
+        let Ok(Ok(Some(((permission, (service, _permit)), socket)))) =
+            timeout(options.frame_max, greeting).await
+        else {
+            return;
+        };
+        match service {
+            Some(service) => service.serve(socket, permission).await,
+            None => drop(self.list_groups(socket).await),
+        }
+    }
+
+    /// Serves a client that names no group. It can only ask which there are; every permission allows that.
+    async fn list_groups(&self, mut socket: Socket) -> Option<()> {
+        let Limits { options, answers, .. } = &*self.limits;
+        loop {
+            let contents =
+                timeout(options.idle_max, read_frame(&mut socket, OVERHEAD_BYTES)).await.ok()?.ok()?;
+            let (number, call) = wire::decode_call(contents).ok()?;
+            let reply = match call {
+                Call::Admin(AdminCall::Groups) => Ok(Reply::Query(groups::encode(&self.groups()))),
+                _ => Err(Error::Refused {
+                    reason: format!("no group has the number {NO_GROUP}; name another"),
+                }),
+            };
+            let (frame, _share) = outgoing(number, true, ((None, reply), None), "", answers);
+            timeout(options.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;
+        }
+    }
+
+    fn groups(&self) -> Vec<GroupStatus> {
+        let stored = self
+            .host
+            .iter()
+            .flat_map(|host| host.groups())
+            .map(|group| (group, GroupStatus::unserved(group)));
+        let served = lock(&self.served).clone();
+        let served =
+            served.iter().map(|(group, service)| (*group, GroupStatus::of(*group, &service.status())));
+        let mut all: BTreeMap<_, _> = stored.collect();
+        all.extend(served);
+        all.into_values().collect()
+    }
+}
+
+/// Counts a client as admitted, until this is dropped.
+struct ClientPermit(Arc<AtomicUsize>);
+
+impl ClientPermit {
+    fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
+        let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
+        clients.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(clients.clone()))
+    }
+}
+
+impl Drop for ClientPermit {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
