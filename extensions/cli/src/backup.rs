@@ -65,7 +65,7 @@ pub(crate) async fn write(
         // Makes the new name durable, where the file system and the folder's permissions allow that. The backup is in place in any case.
         let _ = folder.sync_all().await;
     }
-    show(&info, file, options).map_err(Failure::after_change)
+    show(&info, (file, options.group), options).map_err(Failure::after_change)
 }
 
 /// Ends when the user or the system wants this program to end. From this call on, they do not end it at once.
@@ -83,7 +83,7 @@ fn interruption() -> io::Result<impl Future<Output = ()>> {
 
 /// Reads a backup to its end, and says what it holds.
 pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), String> {
-    show(&read(&mut open(file).await?, file).await?, file, options)
+    show(&read(&mut open(file).await?, file).await?, (file, None), options)
 }
 
 async fn read(from: &mut Shown<File>, file: &Path) -> Result<BackupInfo, String> {
@@ -127,7 +127,7 @@ pub(crate) async fn restore(
         }
         left = others;
     }
-    show(&info, file, options).map_err(Failure::after_change)
+    show(&info, (file, None), options).map_err(Failure::after_change)
 }
 
 async fn send(from: &mut Shown<File>, node: &AdminClient) -> Result<(), Failure> {
@@ -185,11 +185,13 @@ fn command(file: &Path, endpoints: &str) -> String {
     format!("quorate restore {} --endpoint {endpoints}", file.display())
 }
 
-fn show(info: &BackupInfo, file: &Path, options: &Options) -> Result<(), String> {
+/// A backup does not record its group, so that is known only when it is taken.
+fn show(info: &BackupInfo, (file, group): (&Path, Option<u32>), options: &Options) -> Result<(), String> {
     let file = file.display().to_string();
     if !options.json {
         let lines: Vec<_> = info.to_string().lines().map(printable).collect();
-        return print(&format!("{}: {}\n", printable(&file), lines.join("\n")));
+        let text = format!("{}: {}\n", printable(&file), lines.join("\n"));
+        return print(&if group.is_some() { options.text_in_group(&text) } else { text });
     }
     let BackupInfo { cluster, engine, service, index, log_time, taken_at, state_bytes, checksum, .. } = info;
     let json = json!({
@@ -203,7 +205,7 @@ fn show(info: &BackupInfo, file: &Path, options: &Options) -> Result<(), String>
         "state_bytes": state_bytes,
         "checksum": format!("{checksum:08x}"),
     });
-    print(&format!("{json}\n"))
+    print(&format!("{}\n", if group.is_some() { options.json_in_group(json) } else { json }))
 }
 
 /// How often a spinner moves, and a node is asked again.

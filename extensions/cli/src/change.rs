@@ -27,7 +27,7 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
                 promoted.map_err(|error| {
                     let vote = if error.may_have_happened() { "may have" } else { "has" };
                     Failure::after_change(format!(
-                        "node {id} is a learner, and {vote} no vote: {error}; once that is mended, `quorate promote {id}`"
+                        "node {id} is a learner, and {vote} no vote: {error}; once that is mended, `{} promote {id}`", options.program()
                     ))
                 })?;
                 format!("Node {id} is a member with a vote.")
@@ -44,7 +44,10 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
             confirm(after_removal(&members, *id, *force, &out_of_reach(admin).await).as_deref(), options)?;
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
             removed.map_err(Failure::of_change)?;
-            format!("Node {id} is no longer a member. Shut it down.")
+            // Its host may run other groups.
+            let rest =
+                if options.group.is_some() { "Remove its replica from its host." } else { "Shut it down." };
+            format!("Node {id} is no longer a member. {rest}")
         }
         Command::Address { id, address } => {
             admin.set_address(*id, address).await.map_err(Failure::of_change)?;
@@ -59,8 +62,12 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
         }
         other => return Err(format!("{other:?} changes nothing").into()),
     };
-    print(&if options.json { format!("{}\n", json!({ "done": done })) } else { format!("{done}\n") })
-        .map_err(Failure::after_change)
+    let done = if options.json {
+        options.json_in_group(json!({ "done": done })).to_string()
+    } else {
+        options.text_in_group(&done)
+    };
+    print(&format!("{done}\n")).map_err(Failure::after_change)
 }
 
 /// The nodes that the leader does not reach.

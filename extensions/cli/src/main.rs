@@ -4,6 +4,7 @@ mod backup;
 mod change;
 mod credentials;
 mod failure;
+mod groups;
 mod options;
 mod paced;
 mod status;
@@ -81,6 +82,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
     let client = |endpoints: &[&str]| {
         let endpoints = endpoints.iter().copied();
         AdminClient::with_credentials(options.cluster.clone(), endpoints, credentials.clone())
+            .in_group(options.group.unwrap_or(0))
     };
     let admin = client(&endpoints);
     match &options.command {
@@ -100,23 +102,31 @@ async fn run(options: &Options) -> Result<(), Failure> {
                 tokio::time::sleep(WATCH_EVERY).await;
             }
         }
+        Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
             let members = admin.members().await.map_err(|error| error.to_string())?;
-            let text =
-                if options.json { format!("{}\n", members_json(&members)) } else { status::list(&members) };
+            let text = if options.json {
+                format!("{}\n", members_json(&members, options))
+            } else {
+                options.group.map_or_else(String::new, |group| format!("Group {group}:\n"))
+                    + &status::list(&members)
+            };
             Ok(print(&text)?)
         }
         Command::Snapshot => {
             let upto = admin.take_snapshot().await.map_err(Failure::of_change)?;
             print(&if options.json {
-                format!("{}\n", json!({ "snapshot_index": upto.0 }))
+                format!("{}\n", options.json_in_group(json!({ "snapshot_index": upto.0 })))
             } else {
-                format!("The snapshot covers everything up to entry {upto}.\n")
+                options.text_in_group(&format!("The snapshot covers everything up to entry {upto}.\n"))
             })
             .map_err(Failure::after_change)
         }
         Command::Backup { file, overwrite, local, .. } => {
             backup::write(&admin, file, *overwrite, *local, options).await
+        }
+        Command::Restore { .. } if options.group.is_some_and(|group| group != 0) => {
+            Err("a backup begins a new cluster, not a group of a host; leave out --group".to_owned().into())
         }
         Command::Restore { file } => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
@@ -126,13 +136,13 @@ async fn run(options: &Options) -> Result<(), Failure> {
     }
 }
 
-fn members_json(members: &Membership) -> serde_json::Value {
+fn members_json(members: &Membership, options: &Options) -> serde_json::Value {
     let member = |id| {
-        json!({
+        options.json_in_group(json!({
             "node": format!("{id}"),
             "address": members.address(id),
             "votes": members.is_voter(id),
-        })
+        }))
     };
     members.members().map(member).collect()
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use quorate::NodeId;
+use serde_json::Value;
 
 use crate::credentials::Credentials;
 
@@ -34,6 +35,9 @@ pub(crate) struct Options {
         global = true
     )]
     pub(crate) cluster: String,
+    /// The group that is meant, where hosts run several; 0 if not given
+    #[arg(short, long, value_name = "NUMBER", env = "QUORATE_GROUP", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)), global = true)]
+    pub(crate) group: Option<u32>,
     #[command(flatten)]
     pub(crate) credentials: Credentials,
     /// Print JSON, also for errors
@@ -46,6 +50,26 @@ pub(crate) struct Options {
     pub(crate) command: Command,
 }
 
+impl Options {
+    /// How a command for the same group begins.
+    pub(crate) fn program(&self) -> String {
+        self.group.map_or_else(|| "quorate".to_owned(), |group| format!("quorate --group {group}"))
+    }
+
+    /// A result as text, with the group if one was named.
+    pub(crate) fn text_in_group(&self, text: &str) -> String {
+        self.group.map_or_else(|| text.to_owned(), |group| format!("Group {group}: {text}"))
+    }
+
+    /// The same for a JSON object.
+    pub(crate) fn json_in_group(&self, mut object: Value) -> Value {
+        if let (Some(fields), Some(group)) = (object.as_object_mut(), self.group) {
+            fields.insert("group".to_owned(), group.into());
+        }
+        object
+    }
+}
+
 /// What to do.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
@@ -53,6 +77,8 @@ pub(crate) enum Command {
     Status,
     /// Show the status again every second, until Ctrl-C
     Watch,
+    /// List the groups of the hosts, with the leader of each
+    Groups,
     /// List the members, as the leader knows them
     Members,
     /// Add a node that runs and waits to be added, with a vote once it has caught up

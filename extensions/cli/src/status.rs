@@ -13,8 +13,6 @@ use crate::options::Options;
 use crate::print;
 use crate::text::{number, printable, table};
 
-/// The command that the remedies begin with.
-const PROGRAM: &str = "quorate";
 /// So many of a node's warnings are shown.
 const WARNINGS_MAX: usize = 5;
 
@@ -54,7 +52,7 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
 /// Shows the status of the cluster. An error if no node serves.
 pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     if options.json {
-        let config = StatusPageConfig::default().admin_command(Some(PROGRAM.to_owned()));
+        let config = StatusPageConfig::default().admin_command(Some(options.program()));
         let node = |Seen { endpoint, status, readiness }: &Seen<'_>| match status {
             Ok(status) => {
                 let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config);
@@ -62,7 +60,10 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
             }
             Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
         };
-        print(&format!("{}\n", seen.iter().map(node).collect::<serde_json::Value>()))?;
+        print(&format!(
+            "{}\n",
+            seen.iter().map(node).map(|node| options.json_in_group(node)).collect::<serde_json::Value>()
+        ))?;
     }
     let silent =
         seen.iter().filter_map(|seen| Some(said(seen.endpoint, &seen.status.as_ref().err()?.to_string())));
@@ -72,18 +73,19 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     answered.sort_by_key(|(status, readiness)| Reverse(knows(status, readiness.is_ok())));
     let Some((_, readiness)) = answered.first() else { return Err(silent.join("\n")) };
     if !options.json {
-        let mut text = describe(&answered);
+        let mut text = options.text_in_group(&describe(&answered, &options.program()));
         if !silent.is_empty() {
             text.push('\n');
         }
         silent.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
         print(&text)?;
     }
-    readiness.as_ref().map(drop).map_err(|reason| format!("the cluster does not serve: {reason}"))
+    let whole = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
+    readiness.as_ref().map(drop).map_err(|reason| format!("{whole} does not serve: {reason}"))
 }
 
 /// What is wrong with an endpoint, which the error may name already.
-fn said(endpoint: &str, error: &str) -> String {
+pub(crate) fn said(endpoint: &str, error: &str) -> String {
     let error = error.strip_suffix("; it did not happen").unwrap_or(error);
     if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
 }
@@ -93,12 +95,12 @@ fn knows(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
     (serves, status.role == Role::Leader, status.generation.round, status.commit.0)
 }
 
-/// The cluster as the first of these nodes sees it, and what is wrong with any.
-fn describe(answered: &[(&Status, &Result<Duration, String>)]) -> String {
+/// The cluster as the first of these nodes sees it, and what is wrong with any. Remedies begin with `program`.
+fn describe(answered: &[(&Status, &Result<Duration, String>)], program: &str) -> String {
     let Some((best, _)) = answered.first() else { return String::new() };
     let (mut found, mut known) = (Vec::new(), BTreeSet::new());
     for (status, readiness) in answered {
-        for mut problem in problems(status, readiness, Some(PROGRAM)) {
+        for mut problem in problems(status, readiness, Some(program)) {
             if known.insert(problem.text.clone()) {
                 if status.node != best.node {
                     problem.text = format!("Node {} says: {}", status.node, problem.text);

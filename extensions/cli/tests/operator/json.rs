@@ -16,7 +16,7 @@ pub(crate) async fn printed(endpoints: &str, arguments: &str) -> Value {
 }
 
 /// The exit code of a command that fails for this reason, and whether its change may have happened.
-async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
+pub(crate) async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
     let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
     assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
     let error: Value = from_str(&error).unwrap();

@@ -5,6 +5,7 @@
 mod changes;
 mod day;
 mod files;
+mod groups;
 mod json;
 mod listeners;
 mod status;

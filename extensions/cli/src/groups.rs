@@ -1,0 +1,86 @@
+//! The groups of some hosts, from what each says.
+
+use std::collections::BTreeMap;
+
+use quorate::{Error, GroupId, GroupStatus};
+use serde_json::{Value, json};
+
+use crate::options::Options;
+use crate::print;
+use crate::status::said;
+use crate::text::{number, printable, table};
+
+/// An endpoint, and its groups.
+type Listed<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
+
+/// Shows the groups. An error if no host answers.
+pub(crate) fn show(hosts: &[Listed<'_>], options: &Options) -> Result<(), String> {
+    let silent =
+        hosts.iter().filter_map(|(endpoint, list)| Some(said(endpoint, &list.as_ref().err()?.to_string())));
+    let silent: Vec<String> = silent.collect();
+    if options.json {
+        print(&format!("{}\n", hosts.iter().map(host_json).collect::<Value>()))?;
+    }
+    if silent.len() == hosts.len() {
+        return Err(silent.join("\n"));
+    }
+    if options.json {
+        return Ok(());
+    }
+    let mut text = list(hosts);
+    if !silent.is_empty() {
+        text.push('\n');
+    }
+    silent.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+    print(&text)
+}
+
+/// What the host's replica is or does.
+fn role(status: &GroupStatus) -> &'static str {
+    if status.has_stopped { "stopped" } else { status.role.map_or("not served", |role| role.as_str()) }
+}
+
+/// A row for each group, as the replica that knows most sees it, with a column for each host that has answered.
+fn list(hosts: &[Listed<'_>]) -> String {
+    let answered: Vec<_> =
+        hosts.iter().filter_map(|(endpoint, list)| Some((*endpoint, list.as_ref().ok()?))).collect();
+    let mut groups: BTreeMap<GroupId, Vec<Option<&GroupStatus>>> = BTreeMap::new();
+    for (column, (_, list)) in answered.iter().enumerate() {
+        for status in *list {
+            groups.entry(status.group).or_insert_with(|| vec![None; answered.len()])[column] = Some(status);
+        }
+    }
+    let endpoints = answered.iter().map(|(endpoint, _)| *endpoint);
+    let heading = ["GROUP"].into_iter().chain(endpoints).chain(["LEADER", "TERM", "APPLIED"]);
+    let mut rows = vec![heading.map(printable).collect::<Vec<_>>()];
+    for (group, replicas) in groups {
+        let served = replicas.iter().flatten().filter(|status| status.role.is_some());
+        let best = served
+            .max_by_key(|status| (!status.has_stopped, status.term, status.leader.is_some(), status.applied));
+        let figures = [
+            best.and_then(|best| best.leader).map(|leader| leader.to_string()),
+            best.map(|best| number(best.term)),
+            best.map(|best| number(best.applied.0)),
+        ];
+        let roles = replicas.iter().map(|status| status.map(|status| role(status).to_owned()));
+        let cells = [Some(group.to_string())].into_iter().chain(roles).chain(figures);
+        rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect());
+    }
+    table(&rows, 1 + answered.len())
+}
+
+fn host_json((endpoint, list): &Listed<'_>) -> Value {
+    let group = |status: &GroupStatus| {
+        json!({
+            "group": status.group.0,
+            "role": role(status),
+            "leader": status.leader.map(|leader| leader.to_string()),
+            "term": status.role.map(|_| status.term),
+            "applied_index": status.role.map(|_| status.applied.0),
+        })
+    };
+    match list {
+        Ok(list) => json!({ "endpoint": endpoint, "groups": list.iter().map(group).collect::<Value>() }),
+        Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
+    }
+}

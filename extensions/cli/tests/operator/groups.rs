@@ -1,0 +1,188 @@
+//! Hosts with several groups behind one port each.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::{
+    Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig, Error, FileLogConfig, FileLogs,
+    Host, LocalNetwork, Node, Permission, Raft, Remote, Secret, Tcp,
+};
+use serde_json::{Value, from_str, json};
+use tests::sum::Sum;
+
+use crate::json::{failed, printed};
+use crate::{SECRET, cluster, endpoints, quorate, until};
+
+struct Machine {
+    host: Host<Raft>,
+    listener: ClientListener,
+    /// Its replicas of the groups 0, 7 and 8.
+    replicas: Vec<Node<Sum>>,
+}
+
+/// Three hosts, and their endpoints. Each group has added its number.
+async fn machines(folder: &Path) -> (Vec<Machine>, String) {
+    let (mut sockets, mut machines) = (Vec::new(), Vec::new());
+    for id in 1..=3 {
+        sockets.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
+    }
+    let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
+    for (id, socket) in sockets {
+        let config = FileLogConfig::default().segment_bytes(256 << 10);
+        let logs = FileLogs::open_with_config(folder.join(id.to_string()), config).unwrap();
+        let host = Host::builder("counters", id).storage(logs).transport(socket.with_peers(id, &peers));
+        let host = host.engine::<Raft>().start().unwrap();
+        let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+        let access = access.anonymous(Permission::Write);
+        let listener =
+            ClientListenerConfig::default().open_on_host("127.0.0.1:0", &host, access).await.unwrap();
+        let replicas = [0, 7, 8].map(|group| host.group(group, [1, 2, 3], Sum::default()).start().unwrap());
+        replicas.iter().for_each(|node| listener.add_group(node.clone()).unwrap());
+        machines.push(Machine { host, listener, replicas: replicas.into() });
+    }
+    for group in [0, 7, 8] {
+        assert_eq!(
+            client(&machines, group, ClientConfig::default()).execute(&group.into()).await,
+            Ok(group.into())
+        );
+    }
+    let endpoints =
+        addresses(&machines).into_iter().map(|(_, address)| address).collect::<Vec<_>>().join(",");
+    (machines, endpoints)
+}
+
+fn addresses(machines: &[Machine]) -> Vec<(u64, String)> {
+    machines.iter().map(|it| (it.host.id().0, it.listener.local_addr().to_string())).collect()
+}
+
+fn client(machines: &[Machine], group: u32, config: ClientConfig) -> Client<Sum> {
+    Client::of_group("counters", group, addresses(machines), config)
+}
+
+#[tokio::test]
+async fn clients_reach_the_group_that_they_name_while_groups_come_and_go() {
+    let folder = tempfile::tempdir().unwrap();
+    let (machines, endpoints) = machines(folder.path()).await;
+    let unaware = Client::<Sum>::with_config(
+        Remote::members("counters", addresses(&machines)),
+        ClientConfig::default(),
+    );
+    assert_eq!(unaware.execute(&100).await, Ok(100), "who names no group gets group 0");
+    let secret = Secret::new(SECRET).unwrap();
+    let members = Remote::members_of_group("counters", 7, addresses(&machines), secret);
+    let seven = Client::<Sum>::with_config(members, ClientConfig::default());
+    assert_eq!(seven.execute(&1).await, Ok(8));
+
+    // A connection that is open ends, too.
+    let first = Remote::new("counters", addresses(&machines)[0].1.clone()).in_group(7);
+    let ask = async || {
+        let request = quorate::ClientRequest::Query { level: seven.own_writes(), query: Vec::new().into() };
+        quorate::Endpoint::ask(&first, request).await
+    };
+    ask().await.unwrap();
+    assert!(machines[0].listener.remove_group(7) && !machines[0].listener.remove_group(7));
+    let refused = async {
+        while !ask().await.is_err_and(|error| error.to_string().contains("it does not serve group 7")) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(crate::PATIENCE, refused).await.unwrap();
+    assert_eq!(seven.execute(&1).await, Ok(9), "the others serve it");
+    machines[0].listener.add_group(machines[0].replicas[1].clone()).unwrap();
+    until(&addresses(&machines)[0].1, "--group 7 members", "Group 7:\nNODE").await;
+
+    let foreign = machines[0].listener.add_group(machines[1].replicas[1].clone());
+    assert!(
+        matches!(&foreign, Err(Error::Refused { reason }) if reason.contains("not of node 2")),
+        "{foreign:?}"
+    );
+    assert_eq!(failed(&endpoints, "--group 9 members", "it does not serve group 9").await, (1, false));
+}
+
+#[tokio::test]
+async fn an_operator_changes_one_group_and_is_told_which() {
+    let folder = tempfile::tempdir().unwrap();
+    let (machines, endpoints) = machines(folder.path()).await;
+    let (code, status) = until(&endpoints, "status --group 7", "No problems.").await;
+    assert!(code == 0 && status.starts_with("Group 7: Node "), "{status}");
+    let (_, status) = until(&endpoints, "status -g 7 --json", "\"status\"").await;
+    assert!(status.matches("\"group\":7").count() >= 3, "{status}");
+
+    let backup = format!("backup {}", folder.path().join("backup").display());
+    let (_, told) = until(&endpoints, &format!("--group 8 {backup}"), "backup of cluster counters").await;
+    assert!(told.starts_with("Group 8: "), "{told}");
+    let written = printed(&endpoints, &format!("--group 8 {backup} --overwrite --local")).await;
+    assert!(
+        written["group"] == 8 && printed("", &format!("--group 7 {backup} --check")).await["group"].is_null()
+    );
+    assert_eq!(failed(&endpoints, "--group 8 restore nothing", "leave out --group").await, (1, false));
+    assert_eq!(printed(&endpoints, "--group 8 snapshot").await["group"], 8);
+    assert_eq!(
+        machines[0].replicas.iter().map(|it| it.status().snapshot.0 > 0).collect::<Vec<_>>()[..2],
+        [false; 2]
+    );
+
+    machines[2].host.shutdown().await;
+    let (_, done) = until(&endpoints, "--group 7 remove 3 --yes --json", "\"done\"").await;
+    let expected =
+        json!({ "done": "Node 3 is no longer a member. Remove its replica from its host.", "group": 7 });
+    assert_eq!(from_str::<Value>(&done).unwrap(), expected);
+    for (group, count) in [(7, 2), (8, 3)] {
+        let (_, members) = until(&endpoints, &format!("--group {group} members --json"), "votes").await;
+        assert_eq!(members.matches(&format!("\"group\":{group}")).count(), count, "{members}");
+    }
+    // A remedy that left out the group would change another one.
+    until(&endpoints, "--group 8 status", "quorate --group 8 remove 3").await;
+}
+
+#[tokio::test]
+async fn the_groups_of_hosts_are_listed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (machines, hosts) = machines(folder.path()).await;
+    assert!(machines.iter().all(|it| it.listener.remove_group(0)));
+    machines[1].replicas[2].shutdown().await;
+    machines[2].listener.remove_group(8);
+    machines[2].host.remove(8).await.unwrap();
+    let (code, told) = until(&format!("{hosts},127.0.0.1:1"), "groups", "leader").await;
+    let rows: Vec<Vec<&str>> = told
+        .lines()
+        .map(|line| line.split("  ").map(str::trim).filter(|it| !it.is_empty()).collect())
+        .collect();
+    assert_eq!((code, rows[0].join(",")), (0, format!("GROUP,{hosts},LEADER,TERM,APPLIED")));
+    assert_eq!(rows[1], ["0", "not served", "not served", "not served", "-", "-", "-"]);
+    assert_eq!((rows[2][0], rows[3][0], &rows[3][2..4]), ("7", "8", &["stopped", "-"][..]), "{told}");
+    assert!(rows[5][0].contains("127.0.0.1:1"), "{told}");
+    let listed = printed(&hosts, "groups").await;
+    assert_eq!((&listed[2]["groups"][1]["group"], &listed[2]["groups"][2]), (&json!(7), &Value::Null));
+    assert!(quorate(&hosts, "status").await.1.contains("it does not serve group 0"));
+    assert_eq!(quorate("127.0.0.1:1", "groups").await.0, 1);
+
+    let nodes = cluster().await;
+    let listed = printed(&endpoints(&nodes[..1]), "groups").await;
+    assert_eq!(
+        listed[0]["groups"].as_array().unwrap().iter().map(|it| &it["group"]).collect::<Vec<_>>(),
+        [0]
+    );
+}
+
+#[tokio::test]
+async fn the_log_of_a_group_is_examined_and_errors_are_json() {
+    let folder = tempfile::tempdir().unwrap();
+    let logs = FileLogs::open_with_config(folder.path(), FileLogConfig::default().segment_bytes(256 << 10));
+    let host =
+        Host::builder("counters", 1).storage(logs.unwrap()).transport(LocalNetwork::new().transport(1));
+    let host = host.engine::<Raft>().start().unwrap();
+    host.group(7, [1], Sum::default()).start().unwrap().propose(7).await.unwrap();
+    let path = folder.path().display();
+    assert_eq!(failed("", &format!("log export {path}"), "in use by another process").await, (2, false));
+    host.shutdown().await;
+    for arguments in [format!("--group 7 log export {path}"), format!("log export {path} --group 7")] {
+        let (code, entries) = quorate("", &arguments).await;
+        assert!(code == 0 && entries.contains("\"kind\":\"Commands\""), "{entries}");
+    }
+    assert_eq!(quorate("", &format!("log export {path}")).await, (0, String::new()));
+    assert_eq!(
+        failed("", &format!("--group 9 log export {path}"), "this group has no log").await,
+        (2, false)
+    );
+}
