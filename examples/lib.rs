@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `counter` | three nodes in one process |
 //! | `counter_tcp` | the same over TCP, with logs in files, through a restart |
+//! | `tenants` | a group for each tenant, on three hosts with one folder and one port for clients each |
 //! | `registers` | a value per key, agreed on without a log |
 //! | `leader_job` | a job that only the leader runs, with a number that fences off a deposed one |
 //! | `custom_storage` | a log storage of your own, and the suite that proves it |
