@@ -7,6 +7,8 @@
 //! | [Writing a state machine](state_machine) | what `apply` must never do, large and on-disk state, following changes |
 //! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
 //! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
+//! | [Groups](groups) | thousands of logs in one process, with one folder and one port |
+//! | [Partitions](partitions), [Transactions](transactions) | one state over many groups, and commits that span them |
 //! | [Coordination](coordination) | locks, elections, leases, watches and settings for the instances of a service |
 //! | [Engines](engines) | Raft, Multi-Paxos or leaderless Paxos, and how to switch |
 //! | [In place of etcd](etcd) | a server that etcd's clients work with |
@@ -54,6 +56,7 @@ pages! {
     state_machine "state-machine",
     requests "requests",
     clients "clients",
+    groups "groups",
     coordination "coordination",
     engines "engines",
     etcd "etcd",

@@ -48,6 +48,8 @@
 //! | `Client` | commands that are carried out exactly once, from other machines |
 //! | `ClientListener` | where a member takes them |
 //!
+//! A process with many logs runs them on a `Host`: `docs/groups.md`.
+//!
 //! The author of an engine, a storage or a transport finds what belongs to it in [`engine`], [`storage`] and [`transport`].
 //!
 //! The same over TCP with files is two builder calls more: see [`Node::builder`] and `examples/counter_tcp.rs`.

@@ -13,7 +13,7 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use quorate::{ApplyOn, DefaultEngine, Engine, Options, local};
+use quorate::{ApplyOn, DefaultEngine, Engine, Host, LocalNetwork, MemoryLogs, Options, local};
 use tests::{imagined::Imagined, nodes::lone_node, stop, sum::Sum};
 use tokio::time::sleep;
 
@@ -129,4 +129,24 @@ async fn every_count_is_touched_though_nothing_happens() {
     for (key, touched) in &*counters {
         assert!(touched.0.load(Relaxed) >= MINUTES, "{key:?} is forgotten by exporters");
     }
+}
+
+#[tokio::test]
+async fn on_a_host_each_group_counts_for_itself() {
+    let recorder = DebuggingRecorder::new();
+    let _recorder = set_default_local_recorder(&recorder);
+    let host =
+        Host::builder("shop", 1).storage(MemoryLogs::new()).transport(LocalNetwork::new().transport(1));
+    let host = host.start().unwrap();
+    let [seven, _eight] = [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
+    seven.propose(1).await.unwrap();
+    let mut proposals = BTreeSet::new();
+    for (key, .., value) in recorder.snapshotter().snapshot().into_vec() {
+        let group =
+            key.key().labels().find(|label| label.key() == "group").expect("every series names its group");
+        if let ("quorate_proposals_total", DebugValue::Counter(count)) = (key.key().name(), value) {
+            proposals.insert((group.value().to_owned(), count));
+        }
+    }
+    assert_eq!(proposals, [("7".to_owned(), 1), ("8".to_owned(), 0)].into());
 }

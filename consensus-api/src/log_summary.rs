@@ -144,6 +144,9 @@ impl LogSummary {
         }
         self.remove_range(run.first..run.last.next());
         let at = self.runs.partition_point(|other| other.last < run.first);
+        if self.runs.len() < 4 {
+            self.runs.reserve_exact(1); // a host has thousands of logs with one run
+        }
         self.runs.insert(at, run);
         self.join(at + 1);
         self.join(at);

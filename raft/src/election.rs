@@ -244,6 +244,7 @@ impl Raft {
         self.log.append(now, Entry::noop(self.generation(), start), effects);
         if let State::Leader(leading) = &mut self.state {
             let others = self.membership.members().filter(|member| *member != self.node);
+            leading.peers.reserve_exact(self.membership.members().count().saturating_sub(1));
             leading.peers.extend(others.map(|id| Peer::new((id, self.membership.store(id)), start, now)));
             leading.peers.sort_unstable_by_key(|peer| peer.id);
         }

@@ -159,6 +159,9 @@ impl Extents {
     fn insert(&mut self, at: usize, extent: Extent) {
         extent.segment.extents.fetch_add(1, Relaxed);
         self.bytes += u64::from(extent.bytes);
+        if self.by_first.len() < 4 {
+            self.by_first.reserve_exact(1); // most logs of a host are short
+        }
         self.by_first.insert(at, extent);
     }
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 use consensus_api::{Engine, Generation, Index, NodeId, PeerConnection, Role, Standing, Time, Transport};
 use tokio::sync::watch;
 
-use crate::cluster_version::Upgrade;
+use crate::cluster_version::PublishedUpgrade;
 use crate::replica::Replica;
 use crate::replica::rest::Activity;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 pub(crate) struct StatusPublisher {
     status: watch::Sender<Status>,
-    upgrade: watch::Sender<Upgrade>,
+    upgrade: PublishedUpgrade,
     shown: Option<Published>,
     next: Time,
     stale: bool,
@@ -52,7 +52,7 @@ const SHOWN_EVERY: Duration = Duration::from_millis(5);
 const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
-    pub(crate) fn new(status: watch::Sender<Status>, upgrade: watch::Sender<Upgrade>) -> Self {
+    pub(crate) fn new(status: watch::Sender<Status>, upgrade: PublishedUpgrade) -> Self {
         let (next, look) = (Time::ZERO, Time::ZERO);
         Self { status, upgrade, shown: None, next, stale: false, look, connections: 0 }
     }
@@ -117,10 +117,10 @@ impl StatusPublisher {
         now: Time,
         shown: Published,
     ) {
-        self.status.send_replace(status_of(replica, transport.peers()));
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
-            self.upgrade.send_replace(replica.upgrade());
+            self.upgrade.set(replica.upgrade());
         }
+        self.status.send_replace(status_of(replica, transport.peers()));
         self.shown = Some(shown);
         self.stale = false;
         self.next = now + if replica.is_economising() { LOOKED_AT_EVERY } else { SHOWN_EVERY };

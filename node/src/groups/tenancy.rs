@@ -7,20 +7,21 @@
 //! Safety does not depend on any of this. A replica that rests only gets no ticks, as if its process stood still, and pulses only delay
 //! elections.
 
+mod listings;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use consensus_api::mutation::mutated;
-use consensus_api::{Clock, Engine, Generation, GroupId, Index, Membership, NodeId, Role, Standing, Time};
+use consensus_api::{Clock, Engine, Generation, GroupId, Index, Membership, Role, Standing, Time};
 
 use crate::applier::pool::Pools;
-use crate::groups::bundle::HEARTBEAT_BYTES_MAX;
-use crate::groups::exchange::{Exchange, Peers};
-use crate::groups::link::{Listing, Signal, Trust};
+use crate::groups::exchange::Exchange;
+use crate::groups::link::Trust;
 use crate::groups::mailbox::Notices;
 use crate::groups::post::Claim;
+use crate::groups::tenancy::listings::Listed;
 use crate::panics::lock;
 use crate::replica::Replica;
 use crate::replica::rest::Activity;
@@ -49,18 +50,6 @@ pub(crate) struct Tenancy {
     rests: bool,
     /// It is the first to ask for votes after a start, and has not yet.
     hastens: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Listed {
-    generation: Generation,
-    commit: Index,
-}
-
-impl Listed {
-    fn is_followed(self, standing: &Standing) -> bool {
-        standing.generation == self.generation && standing.leader == Some(self.generation.node)
-    }
 }
 
 impl Tenancy {
@@ -151,47 +140,6 @@ impl Tenancy {
             replica.stop(failure.to_string());
         }
         notices.has(Notices::STOP)
-    }
-
-    /// Finds the listing of the newest leader.
-    #[cold]
-    fn look_for_listing<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>, now: Time) {
-        let post = &self.claim.0;
-        if let Some((leader, vouched_at)) = post.mailbox.take_unlisted() {
-            replica.hear_pulse(leader, vouched_at);
-        }
-        let mut peers = lock(&post.exchange.peers);
-        let found = newest_listing(&mut peers, post.group).map(|listing| {
-            let heartbeat = std::mem::take(&mut listing.heartbeat);
-            (Listed { generation: listing.generation, commit: listing.commit }, listing.program, heartbeat)
-        });
-        drop(peers);
-        self.listed = found.as_ref().map(|(listed, ..)| *listed);
-        let Some((listed, program, heartbeat)) = found else { return };
-        let standing = replica.standing();
-        if !heartbeat.is_empty() && (!listed.is_followed(&standing) || standing.commit < listed.commit) {
-            replica.take_heartbeat(now, listed.generation.node, heartbeat);
-        }
-        if program != replica.program() && replica.activity() == Activity::Listening {
-            // The others must learn what this program reads before they propose anything.
-            replica.set_activity(Activity::Awake);
-        }
-    }
-
-    #[cold]
-    fn hear_pulses<E: Engine, P, R>(&self, replica: &mut Replica<E, P, R>) {
-        let peers = lock(&self.exchange().peers);
-        if self.lists {
-            for (node, peer) in &peers.by_node {
-                peer.link.answered_at.into_iter().for_each(|at| replica.hear_pulse(*node, at));
-            }
-        }
-        if let Some(listed) = self.listed.filter(|listed| listed.is_followed(&replica.standing()))
-            && let Some(link) = peers.link(listed.generation.node)
-            && !mutated("host/pulses-not-heard")
-        {
-            replica.hear_pulse(listed.generation.node, link.vouched_at);
-        }
     }
 
     /// At the start of a turn. Returns whether frames have come that did not wake the task.
@@ -295,70 +243,6 @@ impl Tenancy {
         members.quorum_holds(|member| member == settings.node || answers(member))
     }
 
-    /// Whether a leader rests whose host vouches for it, and this follower is where it says. Asks the leader to wake if it is elsewhere.
-    fn is_as_listed(&mut self, standing: &Standing, now: Time) -> bool {
-        let Some(listed) = self.listed else {
-            self.wake_at = Time::MAX;
-            return false;
-        };
-        let (post, leader) = (&self.claim.0, listed.generation.node);
-        let mut peers = lock(&post.exchange.peers);
-        let trust = peers.link(leader).map(|link| link.trust).unwrap_or_default();
-        let is_there = listed.is_followed(standing) && standing.commit == listed.commit
-            || mutated("host/rests-anywhere");
-        if trust == Trust::Silent || trust == Trust::Vouched && is_there {
-            self.wake_at = Time::MAX;
-            return trust == Trust::Vouched;
-        }
-        let heartbeat = post.exchange.settings.timing.heartbeat;
-        if self.wake_at <= now {
-            peers.signal(leader, &Signal::Wake(post.group));
-            self.wake_at = Time::MAX;
-        }
-        // Not at once: the signal that ends the listing may be just behind the entries that follow it.
-        self.wake_at = self.wake_at.min(now + heartbeat);
-        false
-    }
-
-    /// Lists the group with the hosts of its members, unless it is listed. Returns whether it is.
-    fn list<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>) -> bool {
-        if self.lists {
-            return true;
-        }
-        let (post, Standing { generation, commit, .. }) = (&self.claim.0, replica.standing());
-        let others =
-            replica.engine().membership().members().filter(|member| *member != post.exchange.settings.node);
-        let heartbeat =
-            |member| Some((member, replica.heartbeat(member).filter(|it| it.len() <= HEARTBEAT_BYTES_MAX)?));
-        let Some(heartbeats) = others.map(heartbeat).collect::<Option<Vec<(NodeId, Bytes)>>>() else {
-            return false;
-        };
-        let mut peers = lock(&post.exchange.peers);
-        // A member of group 0 may be a node without a host, which must get no bundle.
-        if heartbeats.iter().any(|(member, _)| post.group == GroupId::ZERO && peers.link(*member).is_none()) {
-            return false;
-        }
-        for (member, heartbeat) in heartbeats {
-            let listing = Listing { generation, commit, program: replica.program(), heartbeat };
-            let peer = peers.to(member);
-            peer.outbox.signal(&peer.link.list(post.group, listing));
-        }
-        self.lists = true;
-        true
-    }
-
-    /// Ends the listings of this leader.
-    pub(crate) fn unlist(&mut self) {
-        if !std::mem::take(&mut self.lists) || mutated("host/listed-for-ever") {
-            return;
-        }
-        let post = &self.claim.0;
-        let mut peers = lock(&post.exchange.peers);
-        let ended =
-            peers.by_node.iter_mut().filter_map(|(node, peer)| Some((*node, peer.link.unlist(post.group)?)));
-        ended.collect::<Vec<_>>().iter().for_each(|(node, signal)| peers.signal(*node, signal));
-    }
-
     /// For a replica that is packed, with this engine: ready once the host has something for it, or it may no longer rest.
     pub(crate) fn poll_needed(&mut self, cx: &mut Context<'_>, engine: &impl Engine) -> Poll<()> {
         let post = &self.claim.0;
@@ -382,10 +266,6 @@ impl Tenancy {
         Poll::Ready(())
     }
 
-    fn is_listed_elsewhere(&self) -> bool {
-        newest_listing(&mut lock(&self.exchange().peers), self.claim.0.group).is_some()
-    }
-
     /// The replica has stopped, though it may take a while to end.
     pub(crate) fn end(&mut self) {
         self.unlist();
@@ -401,15 +281,6 @@ impl Drop for Tenancy {
         self.end();
         count(&self.exchange().counts.running, false);
     }
-}
-
-/// Only a leader's own host can list its group.
-fn newest_listing(peers: &mut Peers, group: GroupId) -> Option<&mut Listing> {
-    let listings = peers.by_node.iter_mut().filter_map(|(node, peer)| {
-        let is_heard = peer.link.trust != Trust::Silent;
-        Some((is_heard, peer.link.listing(group).filter(|listing| listing.generation.node == *node)?))
-    });
-    listings.max_by_key(|(is_heard, listing)| (listing.generation, *is_heard)).map(|(_, listing)| listing)
 }
 
 fn count(counter: &std::sync::atomic::AtomicUsize, is_more: bool) {

@@ -163,7 +163,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::cluster_version::Upgrade;
+    use crate::cluster_version::{PublishedUpgrade, Upgrade};
     use crate::driver::status_publisher::StatusPublisher;
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
@@ -176,8 +176,8 @@ mod tests {
         let options = Options::default();
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
         let (status, statuses) = watch::channel(follower());
-        let (upgrade, upgrades) = watch::channel(Upgrade::default());
-        let (watched, snapshots) = ((statuses, upgrades), Weak::<NoSnapshots>::new());
+        let upgrade = PublishedUpgrade::new(Upgrade::default());
+        let (watched, snapshots) = ((statuses, upgrade.clone()), Weak::<NoSnapshots>::new());
         let shared =
             Shared::new((&identity(), GroupId::ZERO), requests, budget, watched, &options, snapshots);
         let mut answer = pin!(ask(Node::new(shared)));

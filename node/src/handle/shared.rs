@@ -7,7 +7,7 @@ use consensus_api::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::cluster_version::Upgrade;
+use crate::cluster_version::PublishedUpgrade;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::channel::Sender;
 use crate::handle::request::Request;
@@ -27,7 +27,7 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) command_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
     pub(crate) status: watch::Receiver<Status>,
-    pub(crate) upgrade: watch::Receiver<Upgrade>,
+    pub(crate) upgrade: PublishedUpgrade,
 }
 
 /// What a request counts for beyond its own bytes.
@@ -38,7 +38,7 @@ impl<S: StateMachine> Shared<S> {
         (identity, group): (&Identity, GroupId),
         requests: Sender<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
-        (status, upgrade): (watch::Receiver<Status>, watch::Receiver<Upgrade>),
+        (status, upgrade): (watch::Receiver<Status>, PublishedUpgrade),
         options: &Options,
         snapshots: Weak<dyn SnapshotStorage>,
     ) -> Self {
@@ -66,10 +66,13 @@ impl<S: StateMachine> Shared<S> {
 
     /// Waits until all members run this version of the state machine, or until that is not to be expected soon.
     pub(crate) async fn comes_in_force(&self, machine: u32) -> Result<(), Error> {
-        let mut upgrade = self.upgrade.clone();
-        let decided = upgrade.wait_for(|upgrade| upgrade.allows(machine).is_some()).await;
-        let allowed = decided.map(|upgrade| upgrade.allows(machine)).map_err(|_| self.stopped())?;
-        allowed.unwrap_or(Ok(()))
+        let (mut status, mut allowed) = (self.status.clone(), None);
+        let is_decided = |status: &Status| {
+            allowed = self.upgrade.borrow().allows(machine);
+            allowed.is_some() || status.stopped.is_some()
+        };
+        drop(status.wait_for(is_decided).await);
+        allowed.unwrap_or_else(|| Err(self.stopped()))
     }
 
     /// What a request with so many bytes takes of the budget. One larger than the budget takes all of it, instead of waiting for ever.

@@ -2,6 +2,7 @@
 
 pub(crate) mod builder;
 pub(crate) mod channel;
+mod common;
 pub(crate) mod config;
 pub(crate) mod group;
 mod storage;
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 use crate::groups::exchange::Exchange;
 use crate::groups::mailbox::Notices;
 use crate::groups::post::Claim;
-use crate::host::task::Common;
+use crate::host::common::Common;
 use crate::options::NodeConfig;
 use crate::panics::lock;
 use crate::start::hosting::Interned;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,13 +15,11 @@ use tokio::sync::{oneshot, watch};
 
 use crate::driver::timer::DriverTimer;
 use crate::groups::bundle::{self, Item, Items};
-use crate::groups::exchange::Exchange;
 use crate::groups::link::{Consequence, Signal, Trust};
 use crate::groups::mailbox::{Mailbox, Notices};
-use crate::host::storage::AnyStorage;
+use crate::host::common::Common;
 use crate::panics::{lock, message};
-use crate::replica::notes::Notes;
-use crate::status::{RUNTIME_GONE, SHUT_DOWN};
+use crate::status::RUNTIME_GONE;
 
 /// The most arrivals in one turn.
 const ARRIVALS_MAX: usize = 256;
@@ -34,66 +32,6 @@ const BUSY_GROUPS: usize = 8;
 const BUSY_FRAMES_PER_SECOND: u128 = 2_000;
 /// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
 const UNUSED_TIMEOUTS: u32 = 10;
-
-/// What the task and the handles of a host have in common.
-pub(super) struct Common {
-    pub(super) exchange: Arc<Exchange>,
-    /// `None` once it is closed.
-    pub(super) storage: Mutex<Option<AnyStorage>>,
-    notes: Mutex<Notes>,
-    /// All handles are gone.
-    pub(super) is_abandoned: AtomicBool,
-}
-
-impl Common {
-    pub(super) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
-        Self {
-            exchange,
-            storage: Mutex::new(Some(storage)),
-            notes: Mutex::default(),
-            is_abandoned: AtomicBool::new(false),
-        }
-    }
-
-    pub(super) fn note(&self, note: &str) {
-        let mut notes = lock(&self.notes);
-        notes.now = self.exchange.clock.now();
-        notes.note(self.exchange.settings.node, note);
-    }
-
-    pub(super) fn notes(&self) -> Vec<String> {
-        lock(&self.notes).texts().to_vec()
-    }
-
-    /// Ready when the host has no more to do. Has the task woken by mail, and by whatever may end the host.
-    fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
-        let exchange = &self.exchange;
-        lock(&exchange.peers).waker.get_or_insert_with(|| cx.waker().clone());
-        let is_stopped = exchange.stopped.get().is_some();
-        if !is_stopped && !self.is_abandoned.load(Ordering::Acquire) {
-            return Poll::Pending; // nearly always
-        }
-        let is_used =
-            lock(&exchange.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_of_a_replica());
-        if is_used {
-            return Poll::Pending;
-        }
-        self.stop(SHUT_DOWN);
-        Poll::Ready(())
-    }
-
-    /// No group starts any more, and the task stops those that run.
-    pub(super) fn stop(&self, cause: &str) {
-        // Under this lock, so that a group that starts meanwhile is either refused or stopped.
-        let mailboxes = lock(&self.exchange.mailboxes);
-        let is_first = self.exchange.stopped.set(cause.into()).is_ok();
-        drop(mailboxes);
-        if is_first && cause != SHUT_DOWN && cause != RUNTIME_GONE {
-            tracing::error!("the host stops: {cause}");
-        }
-        self.exchange.wake_task();
-    }
-}
 
 type Mailboxes = BTreeMap<GroupId, Arc<Mailbox>>;
 

@@ -13,6 +13,7 @@ use crate::applier::Applier;
 use crate::applier::placement::Placement;
 use crate::applier::worker::PackedWorker;
 use crate::applier::worker_port::{Threads, WorkerPort};
+use crate::cluster_version::PublishedUpgrade;
 use crate::driver::inputs::Intake;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
@@ -78,7 +79,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let threads =
             post.map_or(Threads::Own(identity.node), |post| Threads::Shared(post.exchange.pools.clone()));
         let (status, statuses) = watch::channel(status_of(&replica, transport.peers()));
-        let (upgrade, upgrades) = watch::channel(replica.upgrade());
+        let upgrade = PublishedUpgrade::new(replica.upgrade());
         let kept = Arc::downgrade(&snapshots);
         let worker = PackedWorker::new(applier, snapshots, runtime.clone(), (placement, proofreads));
         replica.log_time_passes(clock.now(), worker.log_time());
@@ -91,12 +92,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             transport,
             clock,
             intake: Intake::new(receiver, budget.clone()),
-            publisher: StatusPublisher::new(status, upgrade),
+            publisher: StatusPublisher::new(status, upgrade.clone()),
             meter: Meter::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());
         let whose = (&identity, group.unwrap_or(GroupId::ZERO));
-        Ok(Node::new(Shared::new(whose, requests, budget, (statuses, upgrades), &options, kept)))
+        Ok(Node::new(Shared::new(whose, requests, budget, (statuses, upgrade), &options, kept)))
     }
 }
 

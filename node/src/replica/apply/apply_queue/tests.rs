@@ -1,0 +1,128 @@
+//! When the state machine gets entries, when a snapshot is due, and what is kept behind it.
+
+use super::*;
+use crate::replica::apply::retention::NOWHERE;
+
+const DURABLE: Index = Index(u64::MAX);
+
+fn queue(compaction: CompactionPolicy, apply_bytes_max: usize, applied: Index) -> ApplyQueue {
+    let options = Options { compaction, apply_bytes_max, apply_ahead_bytes_max: 100, ..Options::default() };
+    ApplyQueue::new(&options, applied)
+}
+
+#[test]
+fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
+    let policy = CompactionPolicy {
+        snapshot_every_bytes: 8 << 20,
+        snapshot_every_entries: u64::MAX,
+        keep_bytes: 2 << 20,
+        keep_bytes_max: 5 << 20,
+    };
+    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    (1..=7).for_each(|_| queue.hand_over(1 << 20, DURABLE));
+    assert!(!queue.snapshot_due());
+    queue.hand_over(1 << 20, DURABLE);
+    assert!(queue.snapshot_due());
+    assert!(!queue.snapshot_due(), "one at a time");
+    assert_eq!(queue.keep_from(Index(8), NOWHERE), Index(6));
+    assert_eq!(
+        queue.keep_from(Index(8), Index(7)),
+        Index(4),
+        "others need it, and what was sent to them may be lost"
+    );
+    assert_eq!(queue.keep_from(Index(8), Index(2)), Index(3), "there is a limit to what is kept for others");
+    queue.snapshot_ended();
+    assert!(!queue.snapshot_due(), "counting begins anew");
+}
+
+#[test]
+fn no_number_of_entries_is_no_reason_for_a_snapshot() {
+    let policy = CompactionPolicy { snapshot_every_entries: 0, ..CompactionPolicy::default() };
+    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    assert!(!queue.snapshot_due(), "nothing has happened yet");
+    queue.hand_over(1 << 20, DURABLE);
+    assert!(!queue.snapshot_due());
+    queue.hand_over(64 << 20, DURABLE);
+    assert!(queue.snapshot_due(), "bytes still count");
+}
+
+#[test]
+fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone() {
+    let policy = CompactionPolicy {
+        snapshot_every_bytes: u64::MAX,
+        snapshot_every_entries: 100,
+        keep_bytes: 10_000,
+        keep_bytes_max: 50_000,
+    };
+    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    for index in (100..=100_000).step_by(100) {
+        (0..100).for_each(|_| queue.hand_over(1_000, DURABLE));
+        assert!(queue.snapshot_due());
+        assert_eq!(queue.keep_from(Index(index), NOWHERE), Index(index - 10));
+        assert_eq!(queue.keep_from(Index(index), Index(index - 20)), Index(index - 31));
+        assert_eq!(queue.keep_from(Index(index), Index(1)), Index(index - 50));
+        queue.snapshot_ended();
+        assert!(queue.near.count() + queue.far.count() <= 11 + 51);
+    }
+}
+
+#[test]
+fn the_state_machine_is_given_no_more_than_its_budget() {
+    let mut queue = queue(CompactionPolicy::default(), 100, Index(4));
+    assert_eq!(queue.next(), Index(5));
+    queue.hand_over(60, DURABLE);
+    assert!(queue.has_room());
+    queue.hand_over(60, DURABLE);
+    assert!(!queue.has_room());
+    queue.applied_upto(Index(5));
+    assert!(queue.has_room());
+    assert_eq!(queue.applied(), Index(5));
+}
+
+#[test]
+fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
+    let mut queue = queue(CompactionPolicy::default(), 100, Index(4));
+    queue.hand_over(60, DURABLE);
+    queue.skip_to(Index(90));
+    queue.applied_upto(Index(5));
+    assert!(!queue.has_room());
+    queue.applied_upto(Index(90));
+    assert!(queue.has_room());
+    assert_eq!(queue.next(), Index(91));
+    queue.skip_to(Index(90));
+    assert!(queue.has_room(), "it is there already, so no report of its restore will come");
+}
+
+#[test]
+fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snapshot_is_due() {
+    let policy = CompactionPolicy { snapshot_every_entries: 4, ..CompactionPolicy::default() };
+    let mut queue = queue(policy, usize::MAX, Index::ZERO);
+    queue.hand_over(60, Index(1));
+    queue.hand_over(60, Index(1));
+    assert!(queue.may_run_ahead());
+    queue.hand_over(60, Index(1));
+    assert!(!queue.may_run_ahead());
+    queue.durable_upto(Index(2));
+    assert!(queue.may_run_ahead());
+    queue.hand_over(1, Index(2));
+    assert!(!queue.may_run_ahead(), "a snapshot is due");
+    assert!(queue.snapshot_due());
+    assert!(queue.may_run_ahead());
+}
+
+#[test]
+fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_is_not_tried_without_end() {
+    let mut queue = queue(CompactionPolicy::default(), usize::MAX, Index::ZERO);
+    queue.begins_with_a_state();
+    assert!(!queue.snapshot_due(), "there is nothing but that state");
+    queue.hand_over(60, DURABLE);
+    assert!(queue.snapshot_due());
+    queue.snapshot_ended();
+    queue.hand_over(60, DURABLE);
+    assert!(!queue.snapshot_due() && queue.lacks_first_snapshot());
+    assert_eq!(queue.keep_from(Index(2), NOWHERE), Index(3), "nothing is left of the log");
+    assert!(!queue.lacks_first_snapshot());
+    queue.begins_with_a_state();
+    queue.skip_to(Index(90));
+    assert!(!queue.snapshot_due() && !queue.lacks_first_snapshot(), "another's snapshot has it");
+}
