@@ -52,7 +52,8 @@ impl<S: Partition> Partitions<S> {
             copies: None,
             joins: false,
             config: PartitionsConfig::default(),
-            tunings: (Box::new(|core| core), Box::new(|shard| shard)),
+            core_tuning: Box::new(|core| core),
+            tuning: Box::new(|shard| shard),
         }
     }
 }
@@ -66,7 +67,8 @@ pub struct PartitionsBuilder<S, D, E> {
     copies: Option<usize>,
     joins: bool,
     config: PartitionsConfig,
-    tunings: (Tuning<MapMachine, D, E>, Tuning<Shard<S>, D, E>),
+    core_tuning: Tuning<MapMachine, D, E>,
+    tuning: Tuning<Shard<S>, D, E>,
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
@@ -124,8 +126,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         E: Engine<Options: Sync>,
     {
         let of_core = options.clone();
-        self.tunings.0 = Box::new(move |core| core.engine_options(of_core.clone()));
-        self.tunings.1 = Box::new(move |shard| shard.engine_options(options.clone()));
+        self.core_tuning = Box::new(move |core| core.engine_options(of_core.clone()));
+        self.tuning = Box::new(move |shard| shard.engine_options(options.clone()));
         self
     }
 
@@ -137,7 +139,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;
         let layout = self.layout()?;
-        let Self { host, factory, config, tunings: (tune_core, tuning), .. } = self;
+        let Self { host, factory, config, core_tuning, tuning, .. } = self;
         if factory().applied().is_some() {
             let problem = "keeps its state on a disk of its own, which partitions cannot move or split";
             return Err(OptionError::new("state machine", problem).into());
@@ -146,10 +148,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let exchange = Exchange::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
         let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
         let core =
-            tune_core(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
+            core_tuning(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
         let core = if voters.contains(&id) { core.start() } else { core.join().start() }?.of_any_engine();
-        let (replicas, is_stopped) = Default::default();
-        let site = Arc::new(Site { id, clock, config, core, latest, exchange, replicas, is_stopped });
+        let (replicas, kept, is_stopped) = Default::default();
+        let site = Arc::new(Site { id, clock, config, core, latest, exchange, replicas, kept, is_stopped });
         let router = Arc::new(Router::new(site.clone()));
         let keeper = Keeper { site: site.clone(), host, factory, tuning, failing: BTreeSet::new() };
         let (server, steward) = (Server::new(site.clone()), Steward::new(router.clone()));

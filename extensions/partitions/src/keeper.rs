@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use consensus_api::{GroupId, StartError, Time};
 use node::{Choice, GroupBuilder, Host};
@@ -36,14 +37,14 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
     /// Ends when the site stops.
     pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
         self.announce(layout).await?;
-        let (site, mut kept) = (self.site.clone(), 0);
+        let site = self.site.clone();
         loop {
             let retry_at =
                 if self.failing.is_empty() { Time::MAX } else { site.after(site.config.probe_timeout) };
-            site.map_where(retry_at, |map| map.epoch() > kept).await?;
+            site.map_where(retry_at, |map| map.epoch() > site.kept.load(Ordering::Acquire)).await?;
             let map = site.latest.get();
             self.keep(&map).await;
-            kept = map.epoch();
+            site.kept.store(map.epoch(), Ordering::Release);
         }
     }
 

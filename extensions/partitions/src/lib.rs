@@ -37,6 +37,8 @@ mod shard;
 mod site;
 mod span;
 mod steward;
+#[cfg(test)]
+mod tests;
 mod timer;
 
 pub use builder::PartitionsBuilder;
@@ -49,3 +51,9 @@ pub use map::plan::{Move, Plan};
 pub use map::{Map, MapEntry, Split};
 pub use partition::Partition;
 pub use span::{Span, stable_hash};
+
+/// The programs in these pages are tests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+#[doc = include_str!("../../../docs/partitions.md")]
+mod pages {}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload, Time};
-use futures::future::pending;
+use futures::future::join;
 
 use crate::error::Error;
 use crate::exchange::message::Kind;
@@ -50,7 +50,7 @@ impl<S: Partition> Router<S> {
                 Err(obstacle) if may_be_repeated(&obstacle) => obstacle,
                 Err(error) => return Err(error),
             };
-            Box::pin(self.wait_for_newer(&map, deadline.min(site.after(pause)))).await?;
+            Box::pin(self.wait_for_newer(&map, pause, deadline)).await?;
             if site.clock.now() >= deadline {
                 return Err(obstacle);
             }
@@ -168,20 +168,18 @@ impl<S: Partition> Router<S> {
         }
     }
 
-    /// Waits until there is a newer map, or until then. This host may be cut off from the map's leader, so it asks another host, too.
-    async fn wait_for_newer(&self, map: &Map, until: Time) -> Result<(), Error> {
-        let fetch = async {
-            self.fetch_newer(map).await;
-            pending::<()>().await;
-        };
-        let newer = self.site.map_where(until, |newer| newer.epoch() > map.epoch());
-        unless(fetch, newer).await.transpose().map(drop)
+    /// Pauses, unless a newer map comes. This host may be cut off from the map's leader, so it asks another host for one meanwhile.
+    async fn wait_for_newer(&self, map: &Map, pause: Duration, deadline: Time) -> Result<(), Error> {
+        let paused = join(self.fetch_newer(map), sleep(&*self.site.clock, pause));
+        let newer = self.site.map_where(deadline, |newer| newer.epoch() > map.epoch());
+        unless(paused, newer).await.transpose().map(drop)
     }
 
     async fn fetch_newer(&self, map: &Map) {
         let site = &*self.site;
         let Ok(mut fetches) = self.fetching.try_lock() else { return };
-        let others: Vec<NodeId> = map.hosts().filter(|host| *host != site.id).collect();
+        let others: Vec<NodeId> =
+            map.hosts().filter(|host| *host != site.id && !site.exchange.is_suspected(*host)).collect();
         *fetches = fetches.wrapping_add(1);
         let Some(host) = fetches.checked_rem(others.len()).map(|turn| others[turn]) else { return };
         let (kind, deadline) = (Kind::Map { newer_than: map.epoch() }, site.after(site.config.probe_timeout));

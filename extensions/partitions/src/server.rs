@@ -67,7 +67,7 @@ impl<S: Partition> Server<S> {
         };
         match Head::of(&frame) {
             Some(Head::Call { id, floor, kind }) => {
-                self.serve(Call { from, id, kind, life }, floor, frame.body)
+                self.serve(Call { from, id, kind, life }, floor, frame.body);
             }
             Some(Head::Answer { id, life, leader, outcome }) => {
                 let outcome = outcome.map(|()| frame.body);

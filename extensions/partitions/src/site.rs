@@ -1,7 +1,7 @@
 //! [`Site`]: what router, server, keeper and steward of one host share.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(crate) struct Site<S: Partition> {
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) exchange: Exchange,
     pub(crate) replicas: RwLock<Replicas<S>>,
+    /// The epoch of the map that the keeper has last carried out.
+    pub(crate) kept: AtomicU64,
     pub(crate) is_stopped: AtomicBool,
 }
 
@@ -54,12 +56,14 @@ impl<S: Partition> Site<S> {
     }
 
     pub(crate) fn presence(&self, group: GroupId) -> Presence {
-        match self.replica(group).map(|replica| replica.status()) {
-            Some(status) if status.stopped.is_some() => Presence::Absent,
-            Some(status) if status.applied == Index::ZERO => Presence::Waiting,
-            Some(_) => Presence::Begun,
-            None => Presence::Absent,
-        }
+        // The epoch is read first: the replica is then one that the keeper has left or started at it.
+        let kept = self.kept.load(Ordering::Acquire);
+        let status =
+            self.replica(group).map(|replica| replica.status()).filter(|status| status.stopped.is_none());
+        let mut refusals = status.iter().flat_map(|status| &status.refused_stores);
+        let lacks_log = refusals.find(|refusal| refusal.node == self.id).map(|refusal| refusal.known.0);
+        let has_begun = status.as_ref().is_some_and(|status| status.applied > Index::ZERO);
+        Presence { runs: status.is_some(), has_begun, lacks_log, kept }
     }
 
     /// What a host, this one or another, has of a group; `None` if it does not answer.

@@ -49,11 +49,14 @@ impl Kind {
 
 /// What a host has of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Presence {
-    Absent,
-    /// Its replica runs, and has applied nothing.
-    Waiting,
-    Begun,
+pub(crate) struct Presence {
+    pub(crate) runs: bool,
+    /// Its replica has applied an entry.
+    pub(crate) has_begun: bool,
+    /// The log by which the group knows this host, if its replica runs on another.
+    pub(crate) lacks_log: Option<u128>,
+    /// The epoch of the map by which it last started and removed replicas. It will never act on an older one.
+    pub(crate) kept: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

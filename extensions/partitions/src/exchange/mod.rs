@@ -4,6 +4,8 @@
 
 pub(crate) mod ledger;
 pub(crate) mod message;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -11,6 +11,7 @@ use crate::handle::Partitions;
 use crate::key::Key;
 use crate::map::Map;
 use crate::map::change::Change;
+use crate::map::placement::Placement;
 use crate::map::plan::{Move, Plan};
 use crate::partition::Partition;
 
@@ -116,9 +117,8 @@ impl<S: Partition> Partitions<S> {
 
     async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {
         self.change(Change::Move(moves.to_vec())).await?;
-        let has_settled = |map: &Map| {
-            moves.iter().all(|step| map.placement(step.group).is_none_or(|placement| placement.is_settled()))
-        };
+        let has_settled =
+            |map: &Map| moves.iter().all(|step| map.placement(step.group).is_none_or(Placement::is_settled));
         self.wait_until("a move is not complete", has_settled).await
     }
 

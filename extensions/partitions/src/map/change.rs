@@ -123,14 +123,8 @@ impl Map {
     }
 
     fn drain(&mut self, host: NodeId) -> Outcome {
-        let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
-        let left = self.active_hosts().filter(|other| *other != host).count();
+        self.can_spare(host)?;
         let entry = self.hosts.get_mut(&host).ok_or_else(|| no_host(host))?;
-        if left < needed {
-            let reason =
-                format!("without host {host}, {left} hosts are left for {needed} copies; add one first");
-            return Err(Error::refused(reason));
-        }
         Ok(!std::mem::replace(&mut entry.is_draining, true))
     }
 
@@ -140,7 +134,17 @@ impl Map {
                 format!("host {host} has a replica of group {group}; drain it, and run the plan first");
             return Err(Error::refused(reason));
         }
+        self.can_spare(host)?;
         Ok(self.hosts.remove(&host).is_some())
+    }
+
+    /// So that every replica on a host that is being drained has somewhere to go.
+    fn can_spare(&self, host: NodeId) -> Result<(), Error> {
+        let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
+        let left = self.active_hosts().filter(|other| *other != host).count();
+        let too_few =
+            || format!("without host {host}, {left} hosts are left for {needed} copies; add one first");
+        if left < needed { Err(Error::refused(too_few())) } else { Ok(()) }
     }
 
     fn begin_moves(&mut self, moves: &[Move]) -> Outcome {

@@ -33,6 +33,12 @@ impl LatestMap {
         }
     }
 
+    /// Puts back an older map, as if no newer one had arrived.
+    #[cfg(test)]
+    pub(crate) fn rewind(&self, map: Arc<Map>) {
+        *self.map.write().unwrap_or_else(PoisonError::into_inner) = map;
+    }
+
     /// Ready after any change that follows this call, however late it is polled.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()

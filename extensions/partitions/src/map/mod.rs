@@ -5,6 +5,8 @@ pub(crate) mod layout;
 pub(crate) mod machine;
 pub(crate) mod placement;
 pub(crate) mod plan;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;

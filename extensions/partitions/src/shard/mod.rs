@@ -6,6 +6,8 @@
 pub(crate) mod handover;
 pub(crate) mod request;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
 use std::io::Read;
 use std::sync::Arc;

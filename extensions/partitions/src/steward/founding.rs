@@ -4,7 +4,6 @@ use consensus_api::GroupId;
 use futures::future::join_all;
 
 use crate::error::Error;
-use crate::exchange::message::Presence;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::partition::Partition;
@@ -16,11 +15,11 @@ use crate::steward::take_step;
 pub(super) async fn report<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
     let map = site.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
-    if site.presence(group) != Presence::Begun {
+    if !site.presence(group).has_begun {
         take_step(site, group, Step::Mark).await?;
     }
     let answers = join_all(placement.founders().into_iter().map(|host| site.presence_at(host, group))).await;
-    if answers.into_iter().all(|presence| presence == Some(Presence::Begun)) {
+    if answers.into_iter().all(|presence| presence.is_some_and(|presence| presence.has_begun)) {
         site.change(Change::Founded(group)).await?;
     }
     Ok(())

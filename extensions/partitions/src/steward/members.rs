@@ -1,12 +1,13 @@
 //! Moves: the members of a group become those of the map, one change at a time. New replicas vote before old ones go.
 
 use consensus_api::{GroupId, Membership, NodeId, StateMachine};
-use node::Node;
+use node::{Node, StoreRefusal};
 
 use crate::error::Error;
 use crate::exchange::message::Presence;
 use crate::map::Map;
 use crate::map::change::Change;
+use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::handover::Step;
@@ -24,7 +25,7 @@ pub(super) enum MemberStep {
 
 /// The changes that may be made next, the most urgent first. None if the members are those of the map.
 pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<MemberStep> {
-    let Some(voters) = map.placement(group).map(|placement| placement.hosts()) else { return Vec::new() };
+    let Some(voters) = map.placement(group).map(Placement::hosts) else { return Vec::new() };
     let wanted: Vec<NodeId> = if group == GroupId::ZERO { map.hosts().collect() } else { voters.to_vec() };
     let unwanted = members.learners().iter().filter(|learner| !wanted.contains(learner));
     let mut steps: Vec<MemberStep> = unwanted.copied().map(MemberStep::Remove).collect();
@@ -51,6 +52,11 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
         if members.is_joint() {
             return Err(Error::unavailable("a change of members is under way"));
         }
+        if let Some(host) = without_its_log(site, group, &members, &replica.status().refused_stores).await {
+            tracing::warn!("host {host} has lost its log of group {group}; it is removed, and added again");
+            replica.remove(host).await?;
+            continue;
+        }
         let mut steps = steps(&map, group, &members);
         if mutated("steward/settled-at-once") {
             steps.clear();
@@ -58,31 +64,59 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
         if steps.is_empty() {
             return report(site, &map, group, replica, &members).await;
         }
-        let step = first_possible(site, group, steps).await?;
+        let step = first_possible(site, &map, group, steps).await?;
         change(&map, group, replica, &members, step).await?;
     }
     Ok(())
 }
 
-/// A host is waited for only if it runs the replica. A new host answers nobody before it has learned the map.
+/// A member that the group refuses, because it runs on another log than it was added with. The host is asked, since late frames of a
+/// replica that is long gone are refused alike.
+async fn without_its_log<S: Partition>(
+    site: &Site<S>,
+    group: GroupId,
+    members: &Membership,
+    refusals: &[StoreRefusal],
+) -> Option<NodeId> {
+    for refusal in refusals.iter().filter(|refusal| members.store(refusal.node) == Some(refusal.known)) {
+        let presence = site.presence_at(refusal.node, group).await;
+        if presence.is_some_and(|presence| presence.lacks_log == Some(refusal.known.0)) {
+            return Some(refusal.node);
+        }
+    }
+    None
+}
+
+/// A new host answers nobody before it has learned the map, so it is added to that unasked.
 async fn first_possible<S: Partition>(
     site: &Site<S>,
+    map: &Map,
     group: GroupId,
     steps: Vec<MemberStep>,
 ) -> Result<MemberStep, Error> {
-    let mut absent = Vec::new();
+    let mut awaited = Vec::new();
     for step in steps {
         let host = match step {
             MemberStep::Add(_) if group == GroupId::ZERO => return Ok(step),
             MemberStep::Add(host) | MemberStep::Promote(host) => host,
             MemberStep::Demote(_) | MemberStep::Remove(_) => return Ok(step),
         };
-        match site.presence_at(host, group).await {
-            Some(presence) if presence != Presence::Absent || group == GroupId::ZERO => return Ok(step),
-            _ => absent.push(host.to_string()),
+        if site.presence_at(host, group).await.is_some_and(|presence| is_ready(presence, map, group)) {
+            return Ok(step);
         }
+        awaited.push(host.to_string());
     }
-    Err(Error::unavailable(format!("no replica of group {group} answers on host {}", absent.join(", "))))
+    Err(Error::unavailable(format!(
+        "host {} has not started its replica of group {group}",
+        awaited.join(", ")
+    )))
+}
+
+/// A host that lags may still run a replica from before it was moved away. It removes that log when it catches up, with the votes in it.
+fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
+    let mut knows_the_move = map.placement(group).is_some_and(|placement| presence.kept >= placement.epoch);
+    knows_the_move |= mutated("steward/old-replica-promoted");
+    knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
 
 async fn change<M: StateMachine>(
@@ -95,19 +129,10 @@ async fn change<M: StateMachine>(
     match step {
         // The members of group 0 are all hosts, so it alone has to spread their addresses.
         MemberStep::Add(host) if group == GroupId::ZERO => {
-            replica.add_learner(host, map.address(host)).await?
+            replica.add_learner(host, map.address(host)).await?;
         }
         MemberStep::Add(host) => replica.add_learner(host, "").await?,
-        MemberStep::Promote(host) => {
-            let promoted = replica.promote(host).await;
-            // The host may have removed its log since it was added. Then it is known by a log that is gone, until it is added again.
-            let has_another_log =
-                || replica.status().refused_stores.iter().any(|refusal| refusal.node == host);
-            if promoted.is_err() && has_another_log() && !replica.members().await?.is_voter(host) {
-                replica.remove(host).await?;
-            }
-            promoted?;
-        }
+        MemberStep::Promote(host) => replica.promote(host).await?,
         MemberStep::Demote(host) => {
             let voters = members.voters().iter().copied().filter(|voter| *voter != host);
             let demoted = Membership::new(voters, [], members.learners().iter().copied().chain([host]));

@@ -8,6 +8,7 @@ mod members;
 mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,8 @@ use crate::shard::request::{Order, Reply, step_bytes};
 use crate::site::Site;
 use crate::timer::unless;
 
-/// How often the members of all groups that are led here are compared with the map. A former leader may have changed them late.
+/// How often the members of all groups that are led here are compared with the map. A former leader may have changed them late, or one
+/// may have lost its log.
 const AUDIT_EVERY: Duration = Duration::from_secs(30);
 /// Duties under way at once, beside moves and splits.
 const SMALL_DUTIES_MAX: usize = 64;
@@ -95,6 +97,17 @@ impl Duty {
     }
 }
 
+impl fmt::Display for Duty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Found(group) | Self::Refound(group) => write!(f, "found group {group}"),
+            Self::Open(group) => write!(f, "open group {group}"),
+            Self::Split(group) => write!(f, "split group {group}"),
+            Self::Members(group) => write!(f, "change the members of group {group}"),
+        }
+    }
+}
+
 pub(crate) struct Steward<S: Partition> {
     router: Arc<Router<S>>,
     /// The duties that are open, and when each may be tried next.
@@ -129,7 +142,7 @@ impl<S: Partition> Steward<S> {
             let look_at =
                 if self.open.is_empty() { audit_at } else { site.after(site.config.probe_timeout / 8) };
             let newer = site.map_where(look_at, |newer| newer.epoch() > map.epoch());
-            let ended = unless(self.next_end(), newer).await.transpose()?.is_none();
+            let ended = unless(self.next_ends(), newer).await.transpose()?.is_none();
             let latest = site.latest.get();
             is_outdated = ended
                 || latest.epoch() > map.epoch()
@@ -143,14 +156,16 @@ impl<S: Partition> Steward<S> {
         let mut duties = Duty::all_in(map);
         let is_suspect = |group: GroupId| is_audit || self.open.contains_key(&Duty::Members(group));
         for (group, placement) in map.groups().filter(|(_, placement)| placement.stage != Stage::Founding) {
-            let members = match group {
-                GroupId::ZERO => Some(site.core.status().membership),
+            let status = match group {
+                GroupId::ZERO => Some(site.core.status()),
                 _ if placement.is_settled() && is_suspect(group) && site.leads(group) => {
-                    site.replica(group).map(|replica| replica.status().membership)
+                    site.replica(group).map(|replica| replica.status())
                 }
                 _ => None,
             };
-            if members.is_some_and(|members| !members::steps(map, group, &members).is_empty()) {
+            let Some(status) = status else { continue };
+            let may_lack_a_log = is_audit && !status.refused_stores.is_empty();
+            if may_lack_a_log || !members::steps(map, group, &status.membership).is_empty() {
                 duties.insert(Duty::Members(group));
             }
         }
@@ -185,15 +200,23 @@ impl<S: Partition> Steward<S> {
         }
     }
 
-    async fn next_end(&mut self) {
-        let Some((duty, outcome)) = self.work.next().await else { return pending().await };
+    /// Waits for a duty to end, and takes all that have, so that one review serves them.
+    async fn next_ends(&mut self) {
+        let Some(first) = self.work.next().await else { return pending().await };
+        self.ended(first);
+        while let Some(Some(next)) = self.work.next().now_or_never() {
+            self.ended(next);
+        }
+    }
+
+    fn ended(&mut self, (duty, outcome): (Duty, Result<(), Error>)) {
         let site = &*self.router.site;
         self.running.remove(&duty);
         self.open.entry(duty).and_modify(|due| *due = site.after(site.config.probe_timeout / 8));
         if let Err(obstacle) = outcome
             && self.obstacles.insert(duty, obstacle.clone()).as_ref() != Some(&obstacle)
         {
-            tracing::info!(host = site.id.0, "{duty:?} is tried again: {obstacle}");
+            tracing::info!(host = site.id.0, "the attempt to {duty} is repeated: {obstacle}");
         }
     }
 }

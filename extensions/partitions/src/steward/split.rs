@@ -59,11 +59,11 @@ async fn carry_over<S: Partition>(
         else {
             return Ok(());
         };
+        if mutated("steward/released-too-early") {
+            return Ok(());
+        }
         let start = usize::try_from(next).unwrap_or(usize::MAX).min(bytes.len());
         (offset, piece) = (next, bytes.slice(start..bytes.len().min(start + piece_bytes)));
-    }
-    if mutated("steward/released-too-early") {
-        return Ok(());
     }
     Err(Error::unavailable("another host leads the group now"))
 }

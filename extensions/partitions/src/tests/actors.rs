@@ -1,0 +1,166 @@
+//! What runs on each simulated host beside its partitions: a client, an auditor, and an operator.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use consensus_api::{GroupId, NodeId};
+use futures::future::BoxFuture;
+use node::Host;
+use testkit::Random;
+use testkit::hosts::Process;
+use testkit::linearizability::Call;
+
+use super::laws::{Fate, History, KEPT, ONCE, Write};
+use super::table::{Append, Look, Rows, Table};
+use crate::{Error, Key, KeyRange, Partitions, Span};
+
+const KEYS: u8 = 16;
+
+/// The keys are `a` to `p`.
+pub(crate) fn all_keys() -> impl Iterator<Item = Key> {
+    (0..KEYS).map(|letter| vec![b'a' + letter].into())
+}
+
+fn any_key(chance: &mut Random) -> Key {
+    all_keys().nth(chance.below(KEYS.into()) as usize).unwrap()
+}
+
+/// One life of a host, as the tests use it.
+#[derive(Clone)]
+pub(crate) struct Actor {
+    pub(crate) partitions: Partitions<Table>,
+    pub(crate) process: Process,
+    pub(crate) history: Arc<Mutex<History>>,
+    pub(crate) logs: Arc<dyn Logs>,
+}
+
+/// The logs of a host, whatever its engine.
+pub(crate) trait Logs: Send + Sync {
+    fn groups(&self) -> Vec<GroupId>;
+
+    fn remove(&self, group: GroupId) -> BoxFuture<'_, ()>;
+}
+
+impl<E> Logs for Host<(), E> {
+    fn groups(&self) -> Vec<GroupId> {
+        self.groups()
+    }
+
+    fn remove(&self, group: GroupId) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.remove(group).await.unwrap() })
+    }
+}
+
+impl Actor {
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap()
+    }
+
+    pub(crate) async fn write(&self, keys: Vec<Key>) -> Result<(), Error> {
+        let value = {
+            let writes = &mut self.history().writes;
+            writes.push(Write { keys: keys.clone(), invoked: self.process.stamp(), fate: Fate::Unknown });
+            writes.len() - 1
+        };
+        let outcome = self.partitions.propose(Append(keys, value as u64)).await;
+        self.history().writes[value].fate = match &outcome {
+            Ok(position) => Fate::Answered { at: self.process.stamp(), position: *position },
+            Err(error) if error.may_have_happened() => Fate::Unknown,
+            Err(_) => Fate::Refused,
+        };
+        outcome.map(drop)
+    }
+
+    pub(crate) async fn read(&self, key: Key) -> Result<Option<u64>, Error> {
+        let invoked = self.process.stamp();
+        let saw = self.partitions.query(Look::Last(key.clone())).await?.get(&key).map(|last| last[0]);
+        self.history().reads.push((key, Call::read(invoked, self.process.stamp(), saw)));
+        Ok(saw)
+    }
+
+    /// A scan counts as a read of each key, so one that it leaves out shows.
+    pub(crate) async fn scan(&self) -> Result<Rows, Error> {
+        let invoked = self.process.stamp();
+        let look = |span: &Span| Look::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
+        let parts = self.partitions.scan(KeyRange::all(), look).await?;
+        let count: usize = parts.iter().map(Rows::len).sum();
+        let rows: Rows = parts.into_iter().flatten().collect();
+        if count != rows.len() {
+            self.history().breach(ONCE, "a scan has a key twice".to_owned());
+        }
+        for key in all_keys() {
+            let saw = rows.get(&key).and_then(|values| values.last()).copied();
+            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), saw)));
+        }
+        Ok(rows)
+    }
+
+    /// Notes this host's map, and the spans of the groups that it has a replica of.
+    pub(crate) async fn audit(&self) {
+        let (site, map, mut spans) = (self.partitions.site(), self.partitions.map(), Vec::new());
+        self.history().saw_map(map.clone());
+        let groups: Vec<GroupId> = map.groups().map(|(group, _)| group).collect();
+        for group in groups.into_iter().rev() {
+            if let Some(replica) = site.replica(group).filter(|replica| replica.known_leader().is_some())
+                && let Ok(Some(span)) = replica.read(|shard| shard.span().cloned()).await
+            {
+                spans.push((group, span));
+            }
+        }
+        self.history().saw_spans(&spans);
+    }
+
+    /// Notes a replica that is to vote, and that the others know by another log.
+    pub(crate) fn audit_logs(&self) {
+        let (site, map) = (self.partitions.site(), self.partitions.map());
+        for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(site.id)) {
+            if site.presence(group).lacks_log.is_some() {
+                self.history().breach(KEPT, format!("host {} has another log of group {group}", site.id));
+            }
+        }
+    }
+
+    async fn goes_on_after(&self, chance: &mut Random, millis_max: u64) -> bool {
+        self.process.sleep(Duration::from_millis(chance.between(1, millis_max))).await;
+        !self.history().is_over
+    }
+
+    pub(crate) async fn be_client(self) {
+        let mut chance = self.process.random("client");
+        while self.goes_on_after(&mut chance, 400).await {
+            let (key, other) = (any_key(&mut chance), any_key(&mut chance));
+            // The history has the outcomes.
+            match chance.below(20) {
+                0 => _ = self.scan().await,
+                1 => self.audit().await,
+                2 | 3 if key != other => _ = self.write(vec![key, other]).await,
+                4..12 => _ = self.write(vec![key]).await,
+                _ => _ = self.read(key).await,
+            }
+            self.history().saw_map(self.partitions.map());
+            self.audit_logs();
+        }
+    }
+
+    /// Each host has one, and none waits for its change to end: so changes overlap, and overtake each other.
+    pub(crate) async fn be_operator(self, hosts: u64) {
+        let (mut chance, partitions) = (self.process.random("operator"), &self.partitions);
+        while self.goes_on_after(&mut chance, 8_000).await {
+            let (map, key) = (partitions.map(), any_key(&mut chance));
+            let (host, kind) = (NodeId(chance.between(1, hosts)), chance.below(10));
+            let group = map.group_of(key.as_ref()).filter(|_| !chance.one_in(6)).unwrap_or(GroupId::ZERO);
+            let from = map.placement(group).and_then(|placement| chance.pick(placement.hosts())).copied();
+            let change = async {
+                match (kind, from) {
+                    (0..3, _) => partitions.split(key.clone()).await,
+                    (3..7, Some(from)) => partitions.move_replica(group, from, host).await,
+                    (7, _) => partitions.drain(host).await,
+                    (8, _) => partitions.run(&partitions.plan().await?).await,
+                    _ => partitions.add_host(host, "").await,
+                }
+            };
+            let outcome = self.process.timeout(Duration::from_secs(1), change).await;
+            self.process.tell(format_args!("change {kind} of {key}, {group}, {from:?}, {host}: {outcome:?}"));
+        }
+    }
+}

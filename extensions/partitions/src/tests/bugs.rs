@@ -1,0 +1,64 @@
+//! The seeded bugs of this crate: each breaks a law in a story that keeps all laws without it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use quorate::Raft;
+
+use super::laws::{self, Law};
+use super::stories;
+use super::world::Breaches;
+use crate::mutation;
+
+/// A bug, the law that it breaks, and in which story.
+type Bug = (&'static str, Law, fn() -> Breaches);
+
+#[rustfmt::skip] // a table
+const BUGS: &[Bug] = &[
+    ("shard/reads-any-key", laws::LINEARIZABLE, stories::old_map::<Raft>),
+    ("shard/writes-any-key", laws::ONCE, stories::old_map::<Raft>),
+    ("shard/sealed-keys-served", laws::ONE_GROUP, stories::split_under_load::<Raft>),
+    ("shard/snapshot-without-the-half", laws::ENDS, stories::blackout_with_a_sealed_half::<Raft>),
+    ("map/old-range-kept", laws::ONE_PARTITION, stories::split_under_load::<Raft>),
+    ("exchange/duplicates-carried-out", laws::ONCE, stories::duplicates::<Raft>),
+    ("server/earlier-life-forgotten", laws::ONCE, stories::duplicates::<Raft>),
+    ("router/unknown-outcome-repeated", laws::ONCE, stories::lost_answer::<Raft>),
+    ("steward/released-too-early", laws::ENDS, stories::split_under_load::<Raft>),
+    ("steward/old-replica-promoted", laws::KEPT, stories::late_map),
+    ("steward/settled-at-once", laws::ENDS, stories::last_copy::<Raft>),
+];
+
+/// Those that the tests of the map catch.
+const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
+
+#[test]
+fn each_seeded_bug_breaks_its_law() {
+    for (bug, law, story) in BUGS {
+        mutation::ON.set(Some(bug));
+        let broken = story();
+        mutation::ON.set(None);
+        assert!(broken.contains_key(law), "with {bug}, \"{law}\" holds; broken: {:?}", broken.keys());
+    }
+}
+
+#[test]
+fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
+    assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), laws::ALL.into());
+    let mut in_code = BTreeSet::new();
+    bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP);
+    assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
+}
+
+fn bugs_in(folder: &Path, names: &mut BTreeSet<String>) {
+    for path in fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()) {
+        if path.is_dir() {
+            bugs_in(&path, names);
+        } else {
+            let text = fs::read_to_string(&path).unwrap();
+            let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
+            names.extend(found.map(|(name, _)| name.to_owned()));
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Partitions on real hosts in one process: with threads and real time, in memory or with files and sockets.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use consensus_api::{GroupId, NodeId};
+use node::{Host, LocalNetwork, MemoryLogs, NodeConfig};
+use quorate::{Raft, Tcp};
+use storage_file::{FileLogConfig, FileLogs};
+
+use super::actors::all_keys;
+use super::table::{Append, Look, Rows, Table};
+use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, Span};
+
+type TestHost = Host<(), Raft>;
+
+/// No deadline passes, however slow the machine is.
+const LONG: Duration = Duration::from_secs(300);
+
+fn groups() -> NodeConfig {
+    NodeConfig::default().request_deadline(LONG).command_bytes_max(4 << 10)
+}
+
+fn open(host: &TestHost) -> PartitionsBuilder<Table, (), Raft> {
+    Partitions::open(host).config(PartitionsConfig::default().request_deadline(LONG).founding_timeout(LONG))
+}
+
+fn in_memory(count: u64) -> Vec<TestHost> {
+    let network = LocalNetwork::new();
+    let start = |id| {
+        let host =
+            Host::<()>::builder("table", id).storage(MemoryLogs::new()).transport(network.transport(id));
+        host.engine::<Raft>().group_config(groups()).start().unwrap()
+    };
+    (1..=count).map(start).collect()
+}
+
+/// A slow machine may hold an election at any time.
+async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
+    match partitions.propose(Append(vec![key.clone()], value)).await {
+        Ok(_) => true,
+        Err(Error::OutcomeUnknown { .. }) => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// Repeats a change that may be repeated, for the same reason.
+async fn insist(change: impl AsyncFn() -> Result<(), Error>) {
+    while let Err(error) = change().await {
+        assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::Unavailable { .. }), "{error}");
+    }
+}
+
+async fn rows(partitions: &Partitions<Table>, range: KeyRange) -> Vec<Rows> {
+    let look = |span: &Span| Look::Rows(span.range().unwrap_or(&range).clone());
+    partitions.scan(range.clone(), look).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_host_reaches_every_fixed_partition() {
+    let hosts = in_memory(3);
+    let all: Vec<_> =
+        hosts.iter().map(|host| open(host).hosts(1..=3).by_hash(6).copies(1).start().unwrap()).collect();
+    for (value, key) in (0..).zip(all_keys()) {
+        while !append(&all[value as usize % 3], &key, value).await {}
+        for partitions in &all {
+            let look = Look::Last(key.clone());
+            assert_eq!(partitions.query(look.clone()).await.unwrap()[&key], [value]);
+            assert_eq!(partitions.query_stale(look).await.unwrap()[&key], [value], "there is one copy");
+        }
+    }
+    all[0].ready().await.unwrap();
+    assert_eq!((hosts[0].groups().len(), all[0].led().len()), (3, 2));
+    let parts = rows(&all[1], KeyRange::new("c", "f")).await;
+    assert_eq!((parts.len(), parts.iter().map(Rows::len).sum()), (6, 3));
+
+    let together = all[0].group_by_partition(all_keys(), Key::as_ref).await.unwrap();
+    assert_eq!((together[0][0].as_ref(), together.concat().len()), (&b"a"[..], 16));
+    for keys in &together {
+        assert_ne!(all[2].propose(Append(keys.clone(), 99)).await, Err(Error::Apart));
+    }
+    let apart = Append(vec![together[0][0].clone(), together[1][0].clone()], 99);
+    assert_eq!(all[2].propose(apart).await, Err(Error::Apart));
+    for partitions in &all {
+        for (keys, words) in
+            [(vec![], "names no key"), (vec![vec![0; 5000].into()], "over the limit of 4096")]
+        {
+            let refused = partitions.propose(Append(keys, 0)).await.unwrap_err();
+            assert!(refused.to_string().contains(words) && !refused.may_have_happened(), "{refused}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn partitions_leave_other_groups_alone_and_open_again_on_their_host() {
+    let host = in_memory(1).remove(0);
+    let own = host.group(7, [1], Table::default()).start().unwrap();
+    let partitions = open(&host).hosts([1]).by_range(["g", "p"]).start().unwrap();
+    assert!(append(&partitions, &"h".into(), 1).await);
+    partitions.ready().await.unwrap();
+    partitions.shutdown().await;
+    assert_eq!(partitions.query(Look::Last("h".into())).await, Err(Error::Stopped));
+
+    let partitions = open(&host).hosts([1]).by_hash(2).start().unwrap();
+    assert_eq!(
+        rows(&partitions, KeyRange::new("h", "q")).await,
+        [[("h".into(), vec![1])].into(), Rows::new()]
+    );
+    assert_eq!(host.groups()[..3], [GroupId::ZERO, GroupId(7), Map::FIRST_GROUP]);
+    assert_eq!(own.propose(Append(Vec::new(), 0)).await, Ok(0));
+}
+
+#[tokio::test]
+async fn a_start_that_cannot_work_is_refused_with_its_remedy() {
+    let host = in_memory(1).remove(0);
+    let cases = [
+        (open(&host).by_hash(4), "one that is added later starts with `join()`"),
+        (open(&host).hosts([1]), "by_hash or by_range must be given"),
+        (open(&host).hosts([1, 1]).by_hash(4), "each once"),
+        (open(&host).hosts([1]).by_hash(0), "by_hash is 0; it may be 1 to 16384"),
+        (open(&host).hosts([1]).by_range([vec![0; 1025]]), "keys of at most 1024 bytes"),
+        (open(&host).hosts([1, 2]).by_hash(4).copies(3), "copies is 3"),
+        (open(&host).join().config(PartitionsConfig::default().changes_max(0)), "changes_max is 0"),
+    ];
+    for (builder, words) in cases {
+        let error = builder.start().unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(host.groups(), [], "nothing was written");
+    let config = PartitionsConfig::default().request_deadline(Duration::from_millis(2));
+    let waiting = open(&host).join().config(config).start().unwrap();
+    let error = waiting.query(Look::Last("a".into())).await.unwrap_err().to_string();
+    assert!(error.contains("waits to be added"), "{error}");
+}
+
+/// Starts hosts on ports of their own. The hosts 1 to 4 know each other; 5 joins, and knows the voters of the map.
+async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>, String)> {
+    let mut listeners = Vec::new();
+    for id in 1..=5 {
+        listeners.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
+    }
+    let addresses: BTreeMap<u64, String> =
+        listeners.iter().map(|(id, it)| (*id, it.local_addr().to_string())).collect();
+    let start = |(id, listener): (u64, quorate::TcpListener)| {
+        let is_known = |other: u64| other == id || other <= if id == 5 { 3 } else { 4 };
+        let peers = addresses.iter().filter(|(other, _)| is_known(**other));
+        let peers: Vec<(u64, &str)> = peers.map(|(other, address)| (*other, address.as_str())).collect();
+        let logs = FileLogs::open_with_config(
+            folder.join(id.to_string()),
+            FileLogConfig::default().segment_bytes(1 << 20),
+        );
+        let host = Host::<()>::builder("table", id)
+            .storage(logs.unwrap())
+            .transport(listener.with_peers(id, &peers[..]));
+        let host = host.engine::<Raft>().group_config(groups()).start().unwrap();
+        let partitions = if id == 5 { open(&host).join() } else { open(&host).hosts(1..=4).by_range([""]) };
+        (id, (host, partitions.start().unwrap(), addresses[&id].clone()))
+    };
+    listeners.into_iter().map(start).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let hosts = on_sockets(folder.path()).await;
+    let (client, operator, is_over) = (hosts[&4].1.clone(), &hosts[&2].1, Arc::new(AtomicBool::new(false)));
+    let stop = is_over.clone();
+    let writer = tokio::spawn(async move {
+        let mut answered = Vec::new();
+        for (value, key) in (0..).zip(all_keys().collect::<Vec<_>>().into_iter().cycle()) {
+            answered.push(append(&client, &key, value).await);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            if stop.load(Ordering::Relaxed) && value >= 16 {
+                break;
+            }
+        }
+        answered
+    });
+    for at in ["i", "e"] {
+        insist(async || operator.split(at).await).await;
+    }
+    insist(async || operator.add_host(5, &hosts[&5].2).await).await;
+    insist(async || operator.drain(1).await).await;
+    insist(async || operator.run(&operator.plan().await?).await).await;
+    operator.settled().await.unwrap();
+    insist(async || operator.remove_host(1).await).await;
+    hosts[&1].0.shutdown().await;
+    is_over.store(true, Ordering::Relaxed);
+    let answered = writer.await.unwrap();
+
+    let parts = rows(&hosts[&5].1, KeyRange::all()).await;
+    assert_eq!(parts.len(), 3);
+    let held: Vec<u64> = parts.into_iter().flat_map(Rows::into_values).flatten().collect();
+    for (value, is_answered) in (0..).zip(answered) {
+        let count = held.iter().filter(|held| **held == value).count();
+        assert!(count == 1 || (count == 0 && !is_answered), "value {value} is there {count} times");
+    }
+    let map = operator.current_map().await.unwrap();
+    assert_eq!(map.hosts().collect::<Vec<_>>(), [2, 3, 4, 5].map(NodeId));
+    assert!(map.groups().any(|(_, placement)| placement.hosts().contains(&NodeId(5))), "{map}");
+    for (host, ..) in hosts.values() {
+        host.shutdown().await;
+    }
+}

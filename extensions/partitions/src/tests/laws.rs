@@ -1,0 +1,141 @@
+//! What clients and auditors saw in a run, and the laws that it must keep.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use consensus_api::GroupId;
+use testkit::linearizability::{self, Call};
+
+use super::table::Rows;
+use crate::{Key, Map, Span};
+
+pub(crate) type Law = &'static str;
+
+pub(crate) const LINEARIZABLE: Law = "each key is linearizable";
+pub(crate) const ONCE: Law =
+    "a command counts once if it was answered, never if it was refused, else once at most";
+pub(crate) const ONE_PARTITION: Law = "each key has one partition at an epoch, the same on all hosts";
+pub(crate) const ONE_GROUP: Law = "no key is served by two groups";
+pub(crate) const KEPT: Law = "no host removes a log that its group counts on";
+pub(crate) const ENDS: Law = "in the calm every change ends, and replicas are where the map says";
+pub(crate) const ALL: [Law; 6] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, ENDS];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fate {
+    Unknown,
+    Refused,
+    Answered { at: u64, position: usize },
+}
+
+/// Its value is its place in [`History::writes`].
+#[derive(Debug)]
+pub(crate) struct Write {
+    pub(crate) keys: Vec<Key>,
+    pub(crate) invoked: u64,
+    pub(crate) fate: Fate,
+}
+
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) writes: Vec<Write>,
+    pub(crate) reads: Vec<(Key, Call)>,
+    maps: BTreeMap<u64, Arc<Map>>,
+    /// The first breach of each law.
+    pub(crate) broken: BTreeMap<Law, String>,
+    /// Clients and operators are to stop.
+    pub(crate) is_over: bool,
+}
+
+impl History {
+    pub(crate) fn breach(&mut self, law: Law, how: String) {
+        self.broken.entry(law).or_insert(how);
+    }
+
+    pub(crate) fn answered(&self) -> usize {
+        self.writes.iter().filter(|write| matches!(write.fate, Fate::Answered { .. })).count()
+    }
+
+    /// How many groups were seen with a replica that leaves.
+    pub(crate) fn moved_groups(&self) -> usize {
+        let groups = self.maps.values().flat_map(|map| map.groups());
+        let moving = groups.filter(|(_, placement)| !placement.leaving().is_empty());
+        moving.map(|(group, _)| group).collect::<BTreeSet<_>>().len()
+    }
+
+    pub(crate) fn saw_map(&mut self, map: Arc<Map>) {
+        match self.maps.insert(map.epoch(), map.clone()) {
+            Some(other) if other != map => self.breach(ONE_PARTITION, format!("{other}\nand\n{map}")),
+            None if !tiles(&map) => self.breach(ONE_PARTITION, map.to_string()),
+            _ => {}
+        }
+    }
+
+    /// Spans that were read linearizably, younger groups first. A span only shrinks, and does so before the younger group opens.
+    pub(crate) fn saw_spans(&mut self, spans: &[(GroupId, Span)]) {
+        for (at, (one, span)) in spans.iter().enumerate() {
+            let overlaps = |other: &Span| match (span.range(), other.range()) {
+                (Some(range), Some(other)) => !range.intersection(other).is_empty(),
+                _ => span == other,
+            };
+            if let Some((other, its)) = spans[..at].iter().find(|(_, other)| overlaps(other)) {
+                self.breach(ONE_GROUP, format!("group {one} serves {span}, and group {other} {its}"));
+            }
+        }
+    }
+
+    pub(crate) fn check_linearizable(&mut self) {
+        let mut calls = BTreeMap::<Key, Vec<Call>>::new();
+        for (value, Write { keys, invoked, fate }) in (0..).zip(&self.writes) {
+            let answered = match fate {
+                Fate::Refused => continue,
+                Fate::Unknown => None,
+                Fate::Answered { at, .. } => Some(*at),
+            };
+            for key in keys {
+                calls.entry(key.clone()).or_default().push(Call::write(*invoked, answered, value));
+            }
+        }
+        self.reads.iter().for_each(|(key, read)| calls.entry(key.clone()).or_default().push(*read));
+        for (key, calls) in calls {
+            if let Err(why) = linearizability::check(&calls) {
+                self.breach(LINEARIZABLE, format!("{key}: {why}"));
+            }
+        }
+    }
+
+    /// `rows` are all that the partitions hold at the end.
+    pub(crate) fn check_once(&mut self, rows: &Rows) {
+        let breach = (0..).zip(&self.writes).find_map(|(value, write)| {
+            let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
+            let count = |key| row(key).iter().filter(|held| **held == value).count();
+            let counts: BTreeSet<usize> = write.keys.iter().map(count).collect();
+            let holds = match write.fate {
+                Fate::Refused => counts == [0].into(),
+                Fate::Unknown => counts == [0].into() || counts == [1].into(),
+                Fate::Answered { position, .. } => {
+                    counts == [1].into() && row(&write.keys[0]).get(position) == Some(&value)
+                }
+            };
+            (!holds).then(|| format!("value {value} is there {counts:?} times: {write:?}"))
+        });
+        breach.into_iter().for_each(|how| self.breach(ONCE, how));
+    }
+}
+
+/// Whether the partitions have all keys between them, each once, in groups of their own.
+pub(crate) fn tiles(map: &Map) -> bool {
+    let partitions = map.partitions();
+    let groups: BTreeSet<GroupId> = partitions.iter().map(|partition| partition.group).collect();
+    let mut next = Some(Key::default());
+    let follows = (0..).zip(partitions).all(|(position, partition)| match &partition.span {
+        Span::Slot { index, count } => {
+            next = None;
+            *index == position && *count as usize == partitions.len()
+        }
+        Span::Range(range) => {
+            !range.is_empty()
+                && std::mem::replace(&mut next, range.end.clone()).as_ref() == Some(&range.start)
+        }
+    });
+    partitions.is_empty() || (follows && next.is_none() && groups.len() == partitions.len())
+}

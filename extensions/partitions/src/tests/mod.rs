@@ -1,0 +1,85 @@
+//! Partitions in the simulator of hosts: under random faults here, and by scripts in `stories`. In `hosts` they run in real time.
+//!
+//! These are unit tests, because here the seeded bugs can be switched on. `QUORATE_SEEDS=100` runs more seeds, `QUORATE_SEED=7` one, and
+//! `QUORATE_TELL=1` prints what happens.
+
+mod actors;
+mod bugs;
+#[path = "../../../../tests/groups/files.rs"]
+mod files;
+mod hosts;
+pub(crate) mod laws;
+mod stories;
+pub(crate) mod table;
+mod world;
+
+use std::ops::Range;
+
+use quorate::{MultiPaxos, Raft};
+use testkit::hosts::Fault;
+
+use self::world::{Breaches, Cast, SECOND, Tested, World};
+
+/// These, unless the environment names others.
+fn seeds(usual: Range<u64>) -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
+    match (number("QUORATE_SEED"), number("QUORATE_SEEDS")) {
+        (None, None) => usual,
+        (first, count) => first.unwrap_or(0)..first.unwrap_or(0) + count.unwrap_or(1),
+    }
+}
+
+#[track_caller]
+fn assert_lawful(what: impl std::fmt::Display, breaches: Breaches) {
+    if let Some((law, how)) = breaches.first_key_value() {
+        panic!("{what}: \"{law}\" is broken: {how}");
+    }
+}
+
+/// Five hosts with clients and operators; one joins later. Every third seed has fixed partitions.
+fn storm<E: Tested>(seed: u64, seconds: u32) -> World {
+    let slots = (seed % 3 == 2).then_some(3);
+    let mut world =
+        World::new::<E>(seed, Cast { first_hosts: 4, slots, has_operators: true, ..Cast::busy(5) });
+    world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
+    world.sim.run_with_faults(&Fault::ALL, 2 * SECOND, seconds * SECOND);
+    world
+}
+
+fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
+    let (mut answered, mut splits, mut moves) = (0, 0, 0);
+    for seed in seeds.clone() {
+        let mut world = storm::<E>(seed, 20);
+        assert_lawful(format_args!("seed {seed}"), world.finish());
+        let map = world.map(1);
+        answered += world.history().answered();
+        splits +=
+            map.partitions().iter().skip(1).filter(|partition| partition.span.range().is_some()).count();
+        moves += world.history().moved_groups();
+    }
+    println!("{answered} writes were answered, {splits} ranges split, {moves} groups moved");
+    assert!(seeds.count() == 1 || (answered > 50 && splits > 0 && moves > 0), "too little has happened");
+}
+
+#[test]
+fn laws_hold_under_random_faults_on_raft() {
+    laws_hold_under_random_faults::<Raft>(seeds(0..2));
+}
+
+#[test]
+fn laws_hold_under_random_faults_on_multi_paxos() {
+    laws_hold_under_random_faults::<MultiPaxos>(seeds(1..3));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn laws_hold_for_many_seeds() {
+    laws_hold_under_random_faults::<Raft>(seeds(0..40));
+    laws_hold_under_random_faults::<MultiPaxos>(seeds(0..40));
+    stories::power_fails_amid_splits(seeds(0..120));
+}
+
+#[test]
+fn a_seed_gives_the_same_run() {
+    assert_eq!(storm::<Raft>(1, 5).sim.digest(), storm::<Raft>(1, 5).sim.digest());
+}

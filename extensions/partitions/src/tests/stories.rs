@@ -1,0 +1,393 @@
+//! Faults by a script, each at the moment at which it hurts. A story returns the laws that it broke, so that `bugs` can tell it, too.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use consensus_api::{NodeId, Payload};
+use quorate::{MultiPaxos, Raft};
+use testkit::hosts::{Task, Weather};
+
+use super::actors::Actor;
+use super::assert_lawful;
+use super::table::{Append, Look};
+use super::world::{Breaches, Cast, SECOND, Tested, World};
+use crate::map::placement::Stage;
+use crate::shard::request::{Order, command_bytes};
+use crate::{Error, Key};
+
+const MILLI: Duration = Duration::from_millis(1);
+
+fn keys(names: &[&str]) -> Vec<Key> {
+    names.iter().map(|name| Key::from(*name)).collect()
+}
+
+/// Runs a story on both engines.
+macro_rules! told {
+    ($($test:ident => $story:ident,)*) => {$(
+        #[test]
+        fn $test() {
+            assert_lawful("Raft", $story::<Raft>());
+            assert_lawful("Multi-Paxos", $story::<MultiPaxos>());
+        }
+    )*};
+}
+
+told! {
+    a_router_with_an_old_map_gives_no_wrong_answer => old_map,
+    a_member_that_is_down_during_a_split_gets_both_halves_later => lagging_member,
+    a_group_whose_founder_dies_is_founded_anew_without_it => dead_founder,
+    a_sealed_half_survives_in_snapshots => blackout_with_a_sealed_half,
+    the_next_leader_continues_a_split => deposed_amid_a_split,
+    a_frame_that_arrives_twice_counts_once_also_after_a_restart => duplicates,
+    a_command_whose_answer_is_lost_has_an_unknown_outcome => lost_answer,
+    replicas_move_away_and_back_while_clients_write => away_and_back,
+    no_log_is_removed_before_the_new_replicas_vote => last_copy,
+    a_learner_that_loses_its_log_is_added_again => learner_without_its_log,
+    a_voter_that_loses_its_log_is_added_again => voter_without_its_log,
+    a_range_splits_while_clients_write => split_under_load,
+    a_move_to_a_dead_host_can_be_turned_back => turned_back,
+    a_dead_host_is_drained_and_removed => dead_host,
+}
+
+/// The routers of a host with replicas and of one without are given back the map from before a split, and from before a move.
+pub(super) fn old_map<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(1, Cast::quiet(5));
+    world.must(1, async |actor| actor.partitions.ready().await);
+    let first = world.map(1);
+    world.must(1, async |actor| actor.partitions.split("i").await);
+    world.write_all(1);
+    let (second, upper) = (world.map(1), world.group_of("i"));
+    world.must(1, async move |actor| actor.partitions.move_replica(upper, 2, 4).await);
+    world.sim.run_for(SECOND);
+    let mut outcomes = Vec::new();
+    for (host, old) in [(2, &first), (5, &first), (2, &second), (5, &second)] {
+        let old = old.clone();
+        outcomes.push(world.must(host, async move |actor| {
+            let rewind = || actor.partitions.site().latest.rewind(old.clone());
+            rewind();
+            actor.read("m".into()).await?;
+            rewind();
+            actor.scan().await?;
+            rewind();
+            actor.write(keys(&["m"])).await?;
+            rewind();
+            Ok(actor.write(keys(&["h", "i"])).await)
+        }));
+    }
+    // So that every host has the same map again.
+    world.must(1, async |actor| actor.partitions.drain(5).await);
+    let breaches = world.finish();
+    assert!(
+        outcomes.iter().all(|outcome| *outcome == Err(Error::Apart)) || !breaches.is_empty(),
+        "{outcomes:?}"
+    );
+    breaches
+}
+
+/// It misses the seal and the release, and is given the old group by a snapshot. In the end both groups need its vote.
+pub(super) fn lagging_member<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(2, Cast::quiet(3));
+    world.sim.crash(3);
+    world.sim.run_for(5 * SECOND);
+    world.must(1, async |actor| actor.partitions.split("i").await);
+    let upper = world.group_of("i");
+    assert_eq!(world.map(1).placement(upper).unwrap().joining(), [NodeId(3)]);
+    (0..3).for_each(|_| world.write_all(2));
+    world.sim.start(3);
+    world.must(3, async |actor| actor.partitions.settled().await);
+    world.sim.crash(1);
+    world.sim.run_for(5 * SECOND);
+    world.write_all(3);
+    let lower = world.sim.app(3).unwrap().partitions.site().replica(world.group_of("a")).unwrap();
+    let held = world.must(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
+    assert_eq!(held.unwrap().to_string(), r#""".."i""#);
+    world.finish()
+}
+
+pub(super) fn dead_founder<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(3, Cast::quiet(3));
+    let first = world.split_until(1, "i", Stage::Founding);
+    world.sim.crash(3);
+    world.sim.run_for(5 * SECOND);
+    world.write_all(2);
+    world.must(1, async |actor| actor.partitions.split("i").await);
+    assert_ne!(world.group_of("i"), first);
+    world.write_all(2);
+    world.finish()
+}
+
+/// Begins a split at `i`, and returns once the leader of the old group has sealed the half. That is its number.
+fn until_sealed(world: &mut World) -> u64 {
+    (0..4).for_each(|_| world.write_all(1));
+    let (old, heir) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
+    let leader = world.leader_of(old);
+    world.must(leader, async move |actor| {
+        let replica = actor.partitions.site().replica(old).unwrap();
+        while replica.read(move |shard| shard.sealed_for(heir).unwrap().is_none()).await? {}
+        Ok(())
+    });
+    leader
+}
+
+pub(super) fn blackout_with_a_sealed_half<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(4, Cast::quiet(3));
+    until_sealed(&mut world);
+    let old = world.group_of("a");
+    let snapshots = [1, 2, 3].map(|host| {
+        world.sim.spawn(host, async move |actor, _| {
+            let replica = actor.partitions.site().replica(old).unwrap();
+            replica.read(|_| ()).await?;
+            replica.take_snapshot().await
+        })
+    });
+    world.sim.run_until(SECOND, |_| snapshots.iter().all(Task::is_over));
+    assert!(snapshots.iter().all(|snapshot| snapshot.take().unwrap().is_ok()));
+    assert_eq!(world.map(1).partitions().len(), 1, "the split is under way");
+    (1..=3).for_each(|host| world.sim.crash(host));
+    world.finish()
+}
+
+/// The old leader goes on running, with all that it was about to do.
+pub(super) fn deposed_amid_a_split<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(5, Cast::busy(3));
+    let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
+    world.must(leader, async move |actor| {
+        Ok(actor.partitions.site().replica(old).unwrap().transfer_leadership(None).await?)
+    });
+    assert_eq!(world.map(leader).partitions().len(), 1, "the split is under way");
+    world.sim.run_for(2 * SECOND);
+    world.finish()
+}
+
+/// Host 4 has no replica. Every frame arrives again within seconds, at last when the host that had it has restarted.
+pub(super) fn duplicates<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(6, Cast::quiet(4));
+    let doubling = Weather { doubled_one_in: 1, lateness_max: 10 * SECOND, ..Weather::FAIR };
+    world.must(4, async |actor| actor.partitions.ready().await);
+    world.sim.set_weather(doubling.clone());
+    world.write_all(4);
+    world.sim.run_for(2 * SECOND);
+    for _ in 0..4 {
+        world.must(4, async |actor| actor.write(keys(&["a"])).await);
+        world.sim.set_weather(Weather::FAIR);
+        for host in 1..=3 {
+            world.sim.kill(host);
+            world.sim.start(host);
+        }
+        world.sim.run_for(10 * SECOND);
+        world.sim.set_weather(doubling.clone());
+    }
+    world.finish()
+}
+
+/// The host that took the command restarts before its answer gets through.
+pub(super) fn lost_answer<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(7, Cast::quiet(4));
+    world.write_all(4);
+    let leader = world.leader_of(world.group_of("a"));
+    world.sim.cut(leader, 4);
+    let write = world.sim.spawn(4, async |actor, _| actor.write(keys(&["a"])).await);
+    world.sim.run_for(100 * MILLI);
+    world.sim.kill(leader);
+    world.sim.start(leader);
+    world.sim.heal();
+    world.sim.run_until(20 * SECOND, |_| write.is_over());
+    let (outcome, breaches) = (write.take().unwrap(), world.finish());
+    assert!(matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !breaches.is_empty(), "{outcome:?}");
+    breaches
+}
+
+/// No founder is left in between. Frames of the replicas that were removed arrive late.
+pub(super) fn away_and_back<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(8, Cast::busy(4));
+    let group = world.group_of("a");
+    world.sim.set_weather(Weather { doubled_one_in: 10, lateness_max: SECOND, ..Weather::FAIR });
+    for (from, to) in [(1, 4), (2, 1), (3, 2)] {
+        world.must(4, async move |actor| actor.partitions.move_replica(group, from, to).await);
+    }
+    assert_eq!(world.map(4).placement(group).unwrap().to_string(), "on 1, 2, 4");
+    world.finish()
+}
+
+/// Two of three replicas move at once.
+pub(super) fn last_copy<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(12, Cast::quiet(5));
+    let group = world.group_of("a");
+    for (from, to) in [(1, 4), (2, 5)] {
+        world.sim.spawn(3, async move |actor, _| actor.partitions.move_replica(group, from, to).await);
+    }
+    let breaches = world.finish();
+    assert_eq!(world.map(3).placement(group).unwrap().to_string(), "on 3, 4, 5");
+    breaches
+}
+
+/// Host 4 hears nothing of the map while its replica is moved away and back. Then it learns the first of the two. It is a story of
+/// Raft, whose learners hear the leader alone.
+pub(super) fn late_map() -> Breaches {
+    let mut world = World::filled::<Raft>(13, Cast::quiet(4));
+    let group = world.group_of("a");
+    world.must(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
+    world.must(1, async move |Actor { partitions, .. }| {
+        partitions.site().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
+        Ok(partitions.site().core.transfer_leadership(Some(NodeId(3))).await?)
+    });
+    world.sim.sever(3, 4);
+    world.must(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
+    let without_it = world.map(1);
+    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 2, 4).await);
+    world.sim.run_for(2 * SECOND);
+    assert!(world.map(4).epoch() < without_it.epoch(), "{}", world.state());
+    world.on(4, async |actor| actor.partitions.site().latest.offer(without_it));
+    world.sim.run_for(SECOND);
+    world.sim.heal();
+    world.sim.run_for(5 * SECOND);
+    world.on(4, async |actor| actor.audit_logs());
+    world.finish()
+}
+
+#[test]
+fn a_host_that_learns_late_of_its_removal_loses_no_vote() {
+    assert_lawful("Raft", late_map());
+}
+
+pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(14, Cast::quiet(4));
+    let group = world.group_of("a");
+    let leader = world.leader_of(group);
+    let replica = world.sim.app(leader).unwrap().partitions.site().replica(group).unwrap();
+    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
+    assert!(world.sim.run_until(5 * SECOND, |_| replica.status().membership.store(NodeId(4)).is_some()));
+    world.sim.isolate(4);
+    world.on(4, async move |actor| actor.logs.remove(group).await);
+    world.sim.kill(4);
+    drop(replica);
+    world.finish()
+}
+
+pub(super) fn voter_without_its_log<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(17, Cast::quiet(3));
+    let group = world.group_of("a");
+    world.on(3, async move |actor| actor.logs.remove(group).await);
+    world.sim.kill(3);
+    world.finish()
+}
+
+pub(super) fn split_under_load<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(15, Cast::busy(4));
+    world.must(4, async |actor| actor.partitions.split("i").await);
+    world.finish()
+}
+
+pub(super) fn turned_back<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(9, Cast::quiet(4));
+    let group = world.group_of("a");
+    world.sim.crash(4);
+    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
+    world.sim.run_for(3 * SECOND);
+    assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 4 (joining: 4) (leaving: 3)");
+    world.write_all(3);
+    world.must(2, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
+    assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 3");
+    world.finish()
+}
+
+/// It voted on the map, too. Afterwards the others bear the loss of one more.
+pub(super) fn dead_host<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(10, Cast { first_hosts: 3, slots: Some(3), ..Cast::quiet(4) });
+    world.sim.crash(1);
+    world.sim.run_for(5 * SECOND);
+    world.must(2, async |Actor { partitions, .. }| {
+        partitions.add_host(4, "").await?;
+        partitions.drain(1).await?;
+        partitions.run(&partitions.plan().await?).await?;
+        partitions.remove_host(1).await
+    });
+    world.sim.crash(2);
+    world.sim.run_for(5 * SECOND);
+    world.write_all(4);
+    world.finish()
+}
+
+#[test]
+fn partitions_serve_without_the_map_and_stale_queries_without_a_leader() {
+    let mut world = World::filled::<Raft>(11, Cast::quiet(5));
+    let group = world.group_of("a");
+    for (from, to) in [(1, 4), (2, 5)] {
+        world.must(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
+    }
+    world.sim.run_for(SECOND);
+    (1..=2).for_each(|host| world.sim.crash(host));
+    world.sim.run_for(5 * SECOND);
+    world.write_all(4);
+    assert!(world.on(4, async |actor| actor.partitions.split("i").await).is_err());
+    (3..=4).for_each(|host| world.sim.crash(host));
+    world.sim.run_for(5 * SECOND);
+    let stale = world.must(5, async |actor| actor.partitions.query_stale(Look::Last("a".into())).await);
+    assert_eq!(stale.into_values().collect::<Vec<_>>(), [[16]]);
+    let refused = world.on(5, async |actor| actor.read("a".into()).await);
+    assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
+    assert_lawful("Raft", world.finish());
+}
+
+#[test]
+fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
+    let mut world = World::filled::<Raft>(16, Cast::quiet(3));
+    let group = world.group_of("a");
+    let host = world.leader_of(group) % 3 + 1;
+    let [routed, plain] = [true, false].map(|is_routed| {
+        let before = world.sim.traffic().frames;
+        world.must(host, async move |Actor { partitions, .. }| {
+            for value in 0..50 {
+                let command = Append(keys(&["a"]), value);
+                if is_routed {
+                    partitions.propose(command).await?;
+                } else {
+                    let order = command_bytes(&command).and_then(Order::decode).unwrap();
+                    partitions.site().replica(group).unwrap().propose(order).await?;
+                }
+            }
+            Ok(())
+        });
+        world.sim.traffic().frames - before
+    });
+    // A call and its answer would be 100 more.
+    assert!(routed < plain + 25, "{routed} frames instead of {plain}");
+}
+
+/// The power fails at one of so many operations of the disk.
+const SPLIT_OPERATIONS: u64 = 40;
+
+/// The new group has a log of its own from its first vote on, which nothing that the old group does replaces. Returns whether the split
+/// was still under way when its leader fell.
+fn power_fails_amid_a_split<E: Tested>(seed: u64) -> bool {
+    let mut world = World::filled::<E>(seed, Cast::quiet(3));
+    let stage = if seed.is_multiple_of(4) { Stage::Founding } else { Stage::Opening };
+    world.split_until(1, "i", stage);
+    // One host, or all.
+    let leader = world.leader_of(world.group_of("a"));
+    for host in (1..=3).filter(|host| seed.is_multiple_of(2) || *host == leader) {
+        world.sim.crash_amid_writes(host, seed * 7 % SPLIT_OPERATIONS);
+    }
+    let mut was_under_way = true;
+    world.sim.run_until(SECOND, |sim| {
+        let Some(actor) = sim.app(leader) else { return true };
+        was_under_way = actor.partitions.map().partitions().len() == 1;
+        false
+    });
+    world.sim.run_for(SECOND);
+    assert_lawful(format_args!("seed {seed}"), world.finish());
+    assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
+    was_under_way
+}
+
+pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
+    let both = |seed| [power_fails_amid_a_split::<Raft>(seed), power_fails_amid_a_split::<MultiPaxos>(seed)];
+    let hits = seeds.clone().flat_map(both).filter(|was_under_way| *was_under_way).count();
+    println!("{hits} splits were interrupted");
+    assert!(hits >= seeds.count(), "the power has mostly failed too late");
+}
+
+#[test]
+fn a_split_forgets_nothing_wherever_the_power_fails() {
+    power_fails_amid_splits(super::seeds(0..4));
+}

@@ -1,0 +1,71 @@
+//! [`Table`]: a state machine that keeps every value ever written, so that one that is lost or written twice shows.
+
+use std::collections::BTreeMap;
+
+use consensus_api::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use serde::{Deserialize, Serialize};
+
+use crate::{Key, KeyRange, Partition};
+
+pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
+
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Table(pub(crate) Rows);
+
+/// Appends the value to each key. The answer is its position at the first.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Append(pub(crate) Vec<Key>, pub(crate) u64);
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Look {
+    Last(Key),
+    Rows(KeyRange),
+}
+
+impl StateMachine for Table {
+    type Command = Append;
+    type Response = usize;
+
+    fn apply(&mut self, _: ApplyContext, Append(keys, value): Append) -> usize {
+        let position = keys.first().and_then(|key| self.0.get(key)).map_or(0, Vec::len);
+        keys.into_iter().for_each(|key| self.0.entry(key).or_default().push(value));
+        position
+    }
+
+    snapshot_with_serde!(nonblocking);
+}
+
+impl Queryable for Table {
+    type Query = Look;
+    type Answer = Rows;
+
+    fn query(&self, look: Look) -> Rows {
+        match look {
+            Look::Last(key) => {
+                let last = self.0.get(&key).and_then(|values| values.last());
+                last.map(|last| (key, vec![*last])).into_iter().collect()
+            }
+            Look::Rows(range) => {
+                let rows = self.0.iter().filter(|(key, _)| range.contains(key.as_ref()));
+                rows.map(|(key, values)| (key.clone(), values.clone())).collect()
+            }
+        }
+    }
+}
+
+impl Partition for Table {
+    fn keys(Append(keys, _): &Append) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        keys
+    }
+
+    fn query_keys(look: &Look) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        match look {
+            Look::Last(key) => Some(key),
+            Look::Rows(_) => None,
+        }
+    }
+
+    fn split_off(&mut self, at: &[u8]) -> Self {
+        Self(self.0.split_off(at))
+    }
+}

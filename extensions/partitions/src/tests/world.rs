@@ -1,0 +1,247 @@
+//! [`World`]: real hosts with their partitions in the simulator, and the end of a run, at which all laws are checked.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use consensus_api::{Engine, GroupId, NodeId};
+use node::{Host, NodeConfig};
+use quorate::{MultiPaxos, MultiPaxosOptions, Raft};
+use testkit::hosts::{Boot, Setup, Simulation};
+
+use super::actors::{Actor, all_keys};
+use super::files::Files;
+use super::laws::{ENDS, History, Law};
+use crate::map::placement::Stage;
+use crate::{Error, Key, Map, Partitions, PartitionsConfig};
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+/// Longer than an audit of members and the timeouts behind it.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// The first breach of each law.
+pub(crate) type Breaches = BTreeMap<Law, String>;
+
+pub(crate) trait Tested: Engine<Options: Sync> {
+    fn options() -> Self::Options {
+        Self::Options::default()
+    }
+}
+
+impl Tested for Raft {}
+
+impl Tested for MultiPaxos {
+    /// Each change of members fills the window.
+    fn options() -> MultiPaxosOptions {
+        MultiPaxosOptions::default().window_entries_max(8)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Cast {
+    pub(crate) hosts: u64,
+    /// The hosts above it join.
+    pub(crate) first_hosts: u64,
+    /// Otherwise it begins with one range, on the hosts 1 to 3.
+    pub(crate) slots: Option<u32>,
+    pub(crate) has_clients: bool,
+    pub(crate) has_operators: bool,
+}
+
+impl Cast {
+    /// Hosts on which nothing happens but what the test does.
+    pub(crate) const fn quiet(hosts: u64) -> Self {
+        Self { hosts, first_hosts: hosts, slots: None, has_clients: false, has_operators: false }
+    }
+
+    pub(crate) const fn busy(hosts: u64) -> Self {
+        Self { has_clients: true, ..Self::quiet(hosts) }
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) sim: Simulation<Actor>,
+    history: Arc<Mutex<History>>,
+}
+
+impl World {
+    pub(crate) fn new<E: Tested>(seed: u64, cast: Cast) -> Self {
+        let history = Arc::<Mutex<History>>::default();
+        let shared = history.clone();
+        let mut setup = Setup::new(seed, cast.hosts);
+        setup.tells = std::env::var_os("QUORATE_TELL").is_some();
+        let sim = Simulation::new(setup, Files::new, move |Boot { process, storage, transport }| {
+            let history = shared.clone();
+            async move {
+                // Logs are short and pieces small, so that whoever lags needs a snapshot, and a split takes many steps.
+                let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
+                let host = Host::<()>::builder("table", process.id()).storage(storage).transport(transport);
+                let host = host.engine::<E>().group_config(groups).clock(process.clock());
+                let host = host.simulated(process.seed()).start()?;
+                let builder =
+                    Partitions::open(&host).engine_options(E::options()).hosts(1..=cast.first_hosts);
+                let builder = builder.config(PartitionsConfig::default().piece_bytes_max(8));
+                let builder = match cast.slots {
+                    _ if process.id().0 > cast.first_hosts => builder.join(),
+                    Some(slots) => builder.by_hash(slots),
+                    None => builder.by_range([""]),
+                };
+                let actor = Actor { partitions: builder.start()?, process, history, logs: Arc::new(host) };
+                if cast.has_clients {
+                    tokio::spawn(actor.clone().be_client());
+                }
+                if cast.has_operators {
+                    tokio::spawn(actor.clone().be_operator(cast.hosts));
+                }
+                Ok(actor)
+            }
+        });
+        Self { sim, history }
+    }
+
+    /// A world whose partitions serve, with a value at each key.
+    pub(crate) fn filled<E: Tested>(seed: u64, cast: Cast) -> Self {
+        let mut world = Self::new::<E>(seed, cast);
+        world.write_all(1);
+        world
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap()
+    }
+
+    pub(crate) fn map(&self, host: u64) -> Arc<Map> {
+        self.sim.app(host).map(|actor| actor.partitions.map()).unwrap_or_default()
+    }
+
+    pub(crate) fn newest_map(&self) -> Arc<Map> {
+        self.sim.nodes().into_iter().map(|host| self.map(host.0)).max_by_key(|map| map.epoch()).unwrap()
+    }
+
+    pub(crate) fn group_of(&self, key: &str) -> GroupId {
+        self.newest_map().group_of(key.as_bytes()).unwrap()
+    }
+
+    pub(crate) fn leader_of(&mut self, group: GroupId) -> u64 {
+        let leader = |sim: &Simulation<Actor>| {
+            sim.nodes()
+                .into_iter()
+                .find(|host| sim.app(*host).is_some_and(|it| it.partitions.site().leads(group)))
+        };
+        self.sim.run_until(PATIENCE, |sim| leader(sim).is_some());
+        leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
+    }
+
+    pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let outcome = self.sim.call(host, |actor, _| work(actor));
+        outcome.unwrap_or_else(|| self.sim.fail(format!("host {host} is down")))
+    }
+
+    /// As [`on`](Self::on), for what must succeed.
+    pub(crate) fn must<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.on(host, work).unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())))
+    }
+
+    pub(crate) fn write_all(&mut self, host: u64) {
+        self.must(host, async |actor| {
+            for key in all_keys() {
+                actor.write(vec![key]).await?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Begins a split, and returns once some host knows that its new group has come so far.
+    pub(crate) fn split_until(&mut self, host: u64, at: &str, stage: Stage) -> GroupId {
+        let key = Key::from(at);
+        self.sim.spawn(host, async |actor, _| actor.partitions.split(key).await);
+        let heir = |sim: &Simulation<Actor>| {
+            sim.nodes().into_iter().find_map(|host| {
+                let map = sim.app(host)?.partitions.map();
+                let heir = map.partition_of(at.as_bytes())?.split.as_ref()?.group;
+                (map.stage(heir) == Some(stage)).then_some(heir)
+            })
+        };
+        self.sim.run_until(PATIENCE, |sim| heir(sim).is_some());
+        heir(&self.sim)
+            .unwrap_or_else(|| self.sim.fail(format!("the split does not begin\n{}", self.state())))
+    }
+
+    /// Ends all faults, waits until all changes have ended, and checks all laws.
+    pub(crate) fn finish(&mut self) -> Breaches {
+        self.history().is_over = true;
+        self.sim.calm();
+        // What was under way has ended by then.
+        self.sim.run_for(3 * SECOND);
+        let deadline = self.sim.now() + PATIENCE;
+        while self.disorder().is_some() && self.sim.now() < deadline {
+            self.sim.run_for(SECOND / 2);
+        }
+        if let Some(disorder) = self.disorder() {
+            let state = self.state();
+            self.history().breach(ENDS, format!("{disorder}\n{state}"));
+        }
+        for host in self.sim.nodes() {
+            self.on(host.0, async |actor| actor.audit().await);
+        }
+        let host = self.newest_map().hosts().last().unwrap_or(NodeId(1));
+        match self.on(host.0, async |actor| actor.scan().await) {
+            Ok(rows) => self.history().check_once(&rows),
+            Err(error) => self.history().breach(ENDS, format!("the last scan fails: {error}")),
+        }
+        self.history().check_linearizable();
+        self.history().broken.clone()
+    }
+
+    /// How the hosts differ from a settled map.
+    fn disorder(&self) -> Option<String> {
+        let map = self.newest_map();
+        if !map.is_settled() {
+            return Some("the map has not settled".to_owned());
+        }
+        map.hosts().find_map(|host| {
+            let Some(actor) = self.sim.app(host) else { return Some(format!("host {host} is down")) };
+            let site = actor.partitions.site();
+            let listed =
+                map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
+            let listed: Vec<GroupId> = listed.map(|(group, _)| group).collect();
+            if actor.partitions.map() != map || actor.logs.groups() != listed {
+                return Some(format!("host {host} has an old map, or the logs {:?}", actor.logs.groups()));
+            }
+            let differs = listed.into_iter().find(|group| {
+                let status =
+                    site.replica(*group).map_or_else(|| site.core.status(), |replica| replica.status());
+                let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
+                let count = if *group == GroupId::ZERO { map.hosts().count() } else { voters.len() };
+                status.leader.is_none() || members.voters() != voters || members.members().count() != count
+            });
+            differs.map(|group| format!("group {group} has no leader or other members on host {host}"))
+        })
+    }
+
+    /// For the message of a failure.
+    pub(crate) fn state(&self) -> String {
+        let mut state = String::new();
+        for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
+            let (site, map) = (actor.partitions.site(), actor.partitions.map());
+            writeln!(state, "host {}, {:?}: {map}", site.id, site.exchange.life()).unwrap();
+            let replicas = map.groups().filter_map(|(group, _)| Some((group, site.replica(group)?.status())));
+            for (group, status) in [(GroupId::ZERO, site.core.status())].into_iter().chain(replicas) {
+                let (members, notes) = (&status.membership, &status.notes);
+                let members = (members.voters(), members.outgoing(), members.learners());
+                writeln!(state, "  group {group}: {status}; {members:?} {:?} {notes:?}", status.stopped)
+                    .unwrap();
+            }
+        }
+        state
+    }
+}
