@@ -1,0 +1,196 @@
+//! [`Coordinator`]: a host's side of the protocol. It has no state that anybody else needs, so its death blocks nobody.
+
+mod commit;
+mod doubt;
+mod outbox;
+mod reading;
+mod sweeper;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::{Clock, GroupId, Prng, Time};
+use quorate_partitions::Error as RouteError;
+
+use self::outbox::Outbox;
+use crate::config::TableConfig;
+use crate::error::Error;
+use crate::mutation::mutated;
+use crate::name::TransactionName;
+use crate::protocol::{Answer, Command, Query, Reply, Step, Verdict};
+use crate::route::{Freshness, Route};
+use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, sleep_until, within};
+
+/// The longest pause before the second try; it doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(128);
+
+pub(crate) struct Coordinator {
+    route: Box<dyn Route>,
+    clock: Arc<dyn Clock>,
+    config: TableConfig,
+    /// Takes in only what partitions have accepted, and so recovers at once when a wrong wall clock is set.
+    heard: Mutex<HybridClock>,
+    prng: Mutex<Prng>,
+    outbox: Outbox,
+}
+
+/// What is behind our locks is whole after every statement.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Coordinator {
+    pub(crate) fn new(route: Box<dyn Route>, clock: Arc<dyn Clock>, config: TableConfig, seed: u64) -> Self {
+        let prng = Mutex::new(Prng(seed));
+        Self { route, clock, config, heard: Mutex::default(), prng, outbox: Outbox::default() }
+    }
+
+    pub(crate) fn deadline(&self) -> Time {
+        self.clock.now() + self.config.request_deadline
+    }
+
+    pub(crate) fn now(&self) -> HybridTime {
+        locked(&self.heard).peek(self.clock.wall())
+    }
+
+    fn hear(&self, time: HybridTime) {
+        locked(&self.heard).advance(time);
+    }
+
+    pub(crate) fn name(&self, home: Bytes) -> TransactionName {
+        TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), home }
+    }
+
+    /// With the clock-bound wait, a time that is not before the true one.
+    fn latest(&self) -> Result<Option<HybridTime>, Error> {
+        if !self.config.clock_bound_wait {
+            return Ok(None);
+        }
+        let now = IntervalClock::new(self.clock.clone()).now().ok_or(Error::NoClockBound)?;
+        Ok(Some(HybridTime::at(now.latest)))
+    }
+
+    /// The clock-bound wait, if the table has it. Returns whether it ended in time.
+    async fn wait_past(&self, moment: HybridTime, deadline: Time) -> bool {
+        let mut waits = self.config.clock_bound_wait;
+        waits &= !mutated("coordinator/no-clock-bound-wait");
+        if !waits {
+            return true;
+        }
+        let clock = IntervalClock::new(self.clock.clone());
+        within(&*self.clock, deadline, clock.wait_past(moment)).await.is_some()
+    }
+
+    /// A time that came from one partition may be a little too early for another, and is right a moment later. Any other is wrong.
+    fn clock_error(&self, refused: ClockAhead) -> Error {
+        if refused.time <= locked(&self.heard).last() {
+            Error::unavailable(refused)
+        } else {
+            Error::ClockAhead(refused)
+        }
+    }
+
+    fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
+        self.route.group_of(key).ok_or_else(|| Error::unavailable("the map of partitions is not known yet"))
+    }
+
+    fn by_group<T>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> &[u8],
+    ) -> Result<BTreeMap<GroupId, Vec<T>>, Error> {
+        let mut groups: BTreeMap<GroupId, Vec<T>> = BTreeMap::new();
+        for item in items {
+            groups.entry(self.group_of(key(&item))?).or_default().push(item);
+        }
+        Ok(groups)
+    }
+
+    /// Proposes the step, with the chores that wait for its partition.
+    async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
+        let group = step.keys().next().and_then(|key| self.route.group_of(key));
+        let errands = group.map(|group| self.outbox.take(group)).unwrap_or_default();
+        self.send_with(errands, step, deadline).await
+    }
+
+    async fn send_with(
+        &self,
+        errands: outbox::Errands,
+        step: Step,
+        deadline: Time,
+    ) -> Result<Reply, RouteError> {
+        let command = Command { limits: self.config.limits(), chores: errands.chores, step };
+        let late = || RouteError::OutcomeUnknown { reason: "it did not answer in time".into() };
+        let reply = within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(late)??;
+        errands.settlements.iter().for_each(|settlement| self.count_finished(settlement));
+        match &reply {
+            Reply::Prepared(time) => self.hear(*time),
+            Reply::Decided(verdict) => self.hear_verdict(verdict),
+            _ => {}
+        }
+        Ok(reply)
+    }
+
+    fn hear_verdict(&self, verdict: &Verdict) {
+        match verdict {
+            Verdict::Committed(commit) => self.hear(commit.time),
+            Verdict::Forgotten { floor } => self.hear(*floor),
+            Verdict::Aborted | Verdict::Withdrawn => {}
+        }
+    }
+
+    async fn query(&self, query: Query, freshness: Freshness, deadline: Time) -> Result<Answer, Error> {
+        let answer = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
+        let answer = answer
+            .ok_or_else(|| Error::unavailable("it did not answer in time"))?
+            .map_err(Error::of_route)?;
+        match &answer {
+            Answer::Rows { closed, .. } => self.hear(*closed),
+            Answer::Verdict(Some(verdict)) => self.hear_verdict(verdict),
+            _ => {}
+        }
+        Ok(answer)
+    }
+
+    /// Pauses before the next try, the longer the more `tries` were made, and at random, so that rivals draw apart.
+    async fn pause(&self, tries: u32) {
+        let longest = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(PAUSE_MAX);
+        let pause = locked(&self.prng).between(longest / 2, longest);
+        sleep_until(&*self.clock, self.clock.now() + pause).await;
+    }
+
+    /// Returns when it is time for another try, or else the error.
+    pub(crate) async fn before_retry(
+        &self,
+        error: Error,
+        tries: &mut u32,
+        deadline: Time,
+    ) -> Result<(), Error> {
+        if !error.is_transient() {
+            return Err(error);
+        }
+        // The first failure mostly comes of a stale replica or map, which it has brought up to date.
+        if let Some(paused) = tries.checked_sub(1) {
+            self.pause(paused).await;
+        }
+        *tries = tries.saturating_add(1);
+        if self.clock.now() < deadline { Ok(()) } else { Err(error) }
+    }
+
+    /// Repeats what fails for a reason that passes, until the deadline.
+    async fn persist<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut tries = 0;
+        loop {
+            match work().await {
+                Ok(done) => return Ok(done),
+                Err(error) => self.before_retry(error, &mut tries, deadline).await?,
+            }
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! [`Outbox`]: chores that wait for a ride. Under load, finishing a transaction takes no entry and no sync of its own.
+//!
+//! Nothing depends on a chore arriving: one that is lost or finds no room is made again by whoever meets its lock, or by a sweeper.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::{GroupId, Time};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+use crate::coordinator::{Coordinator, locked};
+use crate::mutation::mutated;
+use crate::name::{Attempt, TransactionName};
+use crate::protocol::{Chore, HeldKey, Step};
+use crate::time::{HybridTime, within};
+
+/// How long the chores of a commit wait for a ride. Its locks delay no reader meanwhile: the home tells what they stand for.
+const LINGER: Duration = Duration::from_millis(10);
+const OUTBOX_BYTES_MAX: usize = 16 << 20;
+/// A command takes no further chore once it has so much.
+const RIDE_BYTES_MAX: usize = 64 << 10;
+/// What a chore takes besides its keys, roughly.
+const CHORE_BYTES: usize = 128;
+/// Commands under way that carry only chores.
+const DELIVERIES_MAX: usize = 1024;
+/// How many of the newest chores are searched for one that a new one would repeat.
+const SEARCHED_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    queues: Mutex<Queues>,
+    /// Rung when a chore is due before the courier would wake.
+    bell: Notify,
+}
+
+#[derive(Default)]
+struct Queues {
+    by_group: BTreeMap<GroupId, Queue>,
+    bytes: usize,
+    /// When the courier looks next; `None` if it waits for the bell.
+    alarm: Option<Time>,
+}
+
+struct Queue {
+    due: Time,
+    chores: VecDeque<(Chore, Option<Arc<Settlement>>)>,
+}
+
+/// The chores that one command takes along.
+#[derive(Default)]
+pub(super) struct Errands {
+    pub(super) chores: Vec<Chore>,
+    pub(super) settlements: Vec<Arc<Settlement>>,
+}
+
+/// Counts the partitions that have yet to finish a commit.
+pub(super) struct Settlement {
+    name: TransactionName,
+    left: AtomicUsize,
+}
+
+fn bytes_of(chore: &Chore) -> usize {
+    let home = if let Chore::Finish { attempt, .. } = chore { attempt.name.home.len() } else { 0 };
+    CHORE_BYTES + home + chore.keys().iter().map(|key| key.len() + size_of::<Bytes>()).sum::<usize>()
+}
+
+impl Outbox {
+    fn push(&self, group: GroupId, chore: Chore, settlement: Option<Arc<Settlement>>, due: Time) {
+        let mut queues = locked(&self.queues);
+        let Queues { by_group, bytes, alarm } = &mut *queues;
+        if *bytes >= OUTBOX_BYTES_MAX {
+            return;
+        }
+        let queue = by_group.entry(group).or_insert(Queue { due, chores: VecDeque::new() });
+        queue.due = queue.due.min(due);
+        let is_repeated = |(queued, _): &(Chore, _)| match (queued, &chore) {
+            (Chore::Finish { attempt: one, .. }, Chore::Finish { attempt: other, .. }) => one == other,
+            _ => false,
+        };
+        if settlement.is_some() || !queue.chores.iter().rev().take(SEARCHED_MAX).any(is_repeated) {
+            *bytes += bytes_of(&chore);
+            queue.chores.push_back((chore, settlement));
+        }
+        if alarm.is_none_or(|alarm| due < alarm) {
+            *alarm = Some(due);
+            self.bell.notify_one();
+        }
+    }
+
+    /// The oldest chores for that group, as many as one command takes.
+    pub(super) fn take(&self, group: GroupId) -> Errands {
+        let mut queues = locked(&self.queues);
+        let (mut errands, mut bytes) = (Errands::default(), 0);
+        let Some(queue) = queues.by_group.get_mut(&group) else { return errands };
+        while bytes < RIDE_BYTES_MAX
+            && let Some((chore, settlement)) = queue.chores.pop_front()
+        {
+            bytes += bytes_of(&chore);
+            errands.chores.push(chore);
+            errands.settlements.extend(settlement);
+        }
+        if queue.chores.is_empty() {
+            queues.by_group.remove(&group);
+        }
+        queues.bytes -= bytes;
+        errands
+    }
+
+    /// The groups whose chores are due, and when the next are.
+    fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
+        let mut queues = locked(&self.queues);
+        queues.alarm = queues.by_group.values().map(|queue| queue.due).min();
+        let due = queues.by_group.iter().filter(|(_, queue)| queue.due <= now);
+        (due.map(|(group, _)| *group).collect(), queues.alarm)
+    }
+}
+
+impl Coordinator {
+    /// Has the partitions of `keys` write what the attempt has prepared, and then tells its home.
+    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Vec<Bytes>, time: HybridTime) {
+        let groups = self.by_group(keys, |key| key).unwrap_or_default();
+        if groups.is_empty() {
+            return;
+        }
+        let left = AtomicUsize::new(groups.len());
+        let settlement = Arc::new(Settlement { name: attempt.name.clone(), left });
+        for (group, keys) in groups {
+            let chore = Chore::Finish { attempt: attempt.clone(), keys, committed: Some(time) };
+            self.outbox.push(group, chore, Some(settlement.clone()), self.clock.now() + LINGER);
+        }
+    }
+
+    /// Finishes another's commit in the one partition in which its lock was met.
+    pub(super) fn finish_for(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
+        if let Ok(group) = self.group_of(&key) {
+            let chore = Chore::Finish { attempt: holder, keys: vec![key], committed: Some(time) };
+            self.outbox.push(group, chore, None, self.clock.now() + LINGER);
+        }
+    }
+
+    /// Frees the attempt's locks without delay: the home may know nothing of this abort, and then others wait for them.
+    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Vec<Bytes>) {
+        for (group, keys) in self.by_group(keys, |key| key).unwrap_or_default() {
+            let chore = Chore::Finish { attempt: attempt.clone(), keys, committed: None };
+            self.outbox.push(group, chore, None, self.clock.now());
+        }
+    }
+
+    pub(super) fn count_finished(&self, Settlement { name, left }: &Settlement) {
+        let mut is_last = left.fetch_sub(1, Ordering::AcqRel) == 1;
+        is_last |= mutated("coordinator/settled-by-the-first");
+        if is_last && let Ok(group) = self.group_of(&name.home) {
+            self.outbox.push(group, Chore::Settle(name.clone()), None, self.clock.now() + LINGER);
+        }
+    }
+
+    /// The courier: sends the chores that got no ride in time. It never returns.
+    pub(crate) async fn deliver(self: Arc<Self>) {
+        let mut under_way = JoinSet::new();
+        loop {
+            let (due, alarm) = self.outbox.due(self.clock.now());
+            if due.is_empty() {
+                match alarm {
+                    Some(alarm) => drop(within(&*self.clock, alarm, self.outbox.bell.notified()).await),
+                    None => self.outbox.bell.notified().await,
+                }
+            }
+            for group in due {
+                while under_way.try_join_next().is_some() {}
+                if under_way.len() >= DELIVERIES_MAX {
+                    under_way.join_next().await;
+                }
+                let errands = self.outbox.take(group);
+                let Some(key) = errands.chores.iter().flat_map(Chore::keys).next().cloned() else { continue };
+                let this = self.clone();
+                under_way
+                    .spawn(async move { this.send_with(errands, Step::Collect(key), this.deadline()).await });
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads: of a transaction, at a moment, and of the present.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consensus_api::Time;
+use futures::future::try_join_all;
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::doubt::Fate;
+use crate::error::Error;
+use crate::mutation::mutated;
+use crate::protocol::{Answer, HeldKey, Query, Reply, Row, Step, Verdict, Version};
+use crate::route::Freshness;
+use crate::time::HybridTime;
+use crate::view::View;
+
+/// The keys of one query. A read holds up its partition while it runs, and its answer may have to fit into a frame.
+const QUERY_KEYS_MAX: usize = 64;
+
+impl Coordinator {
+    /// The newest version that a replica knows of. It may be out of date: the commit checks it.
+    pub(crate) async fn newest(
+        &self,
+        key: &Bytes,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<Version, Error> {
+        loop {
+            let (_, mut rows) = self.newest_rows(vec![key.clone()], freshness, deadline).await?;
+            let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
+            let Some((holder, write)) = intent else { return Ok(version) };
+            match self.clear(HeldKey { key, holder }, deadline).await? {
+                Fate::Committed(time) => return Ok(Version::written(write, time)),
+                Fate::Aborted => return Ok(version),
+                Fate::Gone if self.clock.now() >= deadline => return Err(Error::Conflict),
+                Fate::Gone => {}
+            }
+        }
+    }
+
+    async fn newest_rows(
+        &self,
+        keys: Vec<Bytes>,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<(HybridTime, Vec<Row>), Error> {
+        match self.query(Query::Read { keys, moment: None }, freshness, deadline).await? {
+            Answer::Rows { closed, rows } => Ok((closed, rows)),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// The keys of one query each.
+    fn batches(&self, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Error> {
+        let groups = self.by_group(keys.iter().cloned(), |key| key)?;
+        Ok(groups.values().flat_map(|keys| keys.chunks(QUERY_KEYS_MAX)).map(<[Bytes]>::to_vec).collect())
+    }
+
+    /// Reads at a moment that is not before any commit of these keys that was answered before this call.
+    pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+        let view = self.persist(deadline, || self.try_read(keys, deadline)).await?;
+        if mutated("coordinator/reader-does-not-wait") {
+            return Ok(view);
+        }
+        // It may show a commit that is still being waited out, and whoever reads later must see that, too.
+        let is_past = self.wait_past(view.moment(), deadline).await;
+        is_past.then_some(view).ok_or(Error::NoClockBound)
+    }
+
+    async fn try_read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+        let moment = if let Some(latest) = self.latest()? {
+            latest
+        } else {
+            let asked = self.batches(keys)?.into_iter();
+            let asked = asked.map(|keys| self.newest_rows(keys, Freshness::Linearizable, deadline));
+            let answers = try_join_all(asked).await?;
+            if let [(closed, rows)] = answers.as_slice()
+                && rows.iter().all(|row| row.intent.is_none())
+            {
+                return Ok(View::new(
+                    *closed,
+                    rows.iter().map(|row| (row.key.clone(), row.version.clone())).collect(),
+                ));
+            }
+            self.present(answers, deadline).await?
+        };
+        self.try_read_at(moment, keys, deadline).await.map_err(|error| match error {
+            Error::Collected { .. } => Error::Conflict,
+            other => other,
+        })
+    }
+
+    /// The latest time of the partitions, and of the commits that they have prepared but not yet heard of.
+    async fn present(
+        &self,
+        answers: Vec<(HybridTime, Vec<Row>)>,
+        deadline: Time,
+    ) -> Result<HybridTime, Error> {
+        let closed = answers.iter().map(|(closed, _)| *closed).max().unwrap_or_default();
+        let rows = answers.into_iter().flat_map(|(_, rows)| rows);
+        let mut holders: BTreeMap<_, _> = rows.filter_map(|row| Some((row.intent?.0, row.key))).collect();
+        if mutated("coordinator/unfinished-commit-missed") {
+            holders.clear();
+        }
+        let asked =
+            holders.into_iter().map(|(holder, key)| self.commit_time(HeldKey { key, holder }, deadline));
+        Ok(try_join_all(asked).await?.into_iter().flatten().fold(closed, HybridTime::max))
+    }
+
+    /// When the holder committed, if it has by now.
+    async fn commit_time(&self, held: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
+        match self.verdict(&held.holder, Freshness::Linearizable, deadline).await? {
+            // Only its partition can still tell: ask that again, once the lock is gone.
+            Some(Verdict::Forgotten { .. }) => self.resolve(&held, deadline).await.and(Err(Error::Conflict)),
+            verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held.holder))),
+        }
+    }
+
+    pub(crate) async fn read_at(
+        &self,
+        moment: HybridTime,
+        keys: &[Bytes],
+        deadline: Time,
+    ) -> Result<View, Error> {
+        self.persist(deadline, || self.try_read_at(moment, keys, deadline)).await
+    }
+
+    async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+        let asked = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
+        Ok(View::new(moment, try_join_all(asked).await?.into_iter().flatten().collect()))
+    }
+
+    /// It waits only for locks that were there when the moment was closed, so writers cannot starve it.
+    async fn batch_at(
+        &self,
+        moment: HybridTime,
+        mut keys: Vec<Bytes>,
+        deadline: Time,
+    ) -> Result<Vec<(Bytes, Version)>, Error> {
+        let mut versions = Vec::with_capacity(keys.len());
+        let (mut freshness, mut is_closed) = (Freshness::Any, false);
+        while let Some(first) = keys.first().cloned() {
+            if self.clock.now() >= deadline {
+                return Err(Error::unavailable("it did not answer in time"));
+            }
+            let query = Query::Read { keys: keys.clone(), moment: Some(moment) };
+            match self.query(query, freshness, deadline).await? {
+                Answer::Rows { rows, .. } => {
+                    keys.clear();
+                    let decided =
+                        try_join_all(rows.into_iter().map(|row| self.row_at(moment, row, deadline)));
+                    for (key, version) in decided.await? {
+                        match version {
+                            Some(version) => versions.push((key, version)),
+                            None => keys.push(key),
+                        }
+                    }
+                }
+                // The replica that answers is not the one that closed the moment, and lags.
+                Answer::Open if is_closed => freshness = Freshness::Linearizable,
+                Answer::Open => {
+                    self.close(first, moment, deadline).await?;
+                    is_closed = true;
+                }
+                Answer::Collected(oldest) => return Err(Error::Collected { moment, oldest }),
+                _ => return Err(Error::unexpected()),
+            }
+        }
+        Ok(versions)
+    }
+
+    async fn close(&self, key: Bytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+        match self.send(Step::Close { key, moment }, deadline).await.map_err(Error::of_route)? {
+            Reply::Done => Ok(()),
+            Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// The row's version at the moment; `None` if it has to be read again.
+    async fn row_at(
+        &self,
+        moment: HybridTime,
+        row: Row,
+        deadline: Time,
+    ) -> Result<(Bytes, Option<Version>), Error> {
+        let Row { key, version, intent } = row;
+        let Some((holder, write)) = intent else { return Ok((key, Some(version))) };
+        let held = HeldKey { key, holder };
+        let version = match self.resolve(&held, deadline).await? {
+            Fate::Committed(time) if time <= moment => Some(Version::written(write, time)),
+            Fate::Committed(_) | Fate::Aborted => Some(version),
+            Fate::Gone => None,
+        };
+        Ok((held.key, version))
+    }
+}

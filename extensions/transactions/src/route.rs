@@ -1,0 +1,78 @@
+//! [`Route`]: all that a coordinator needs of the partitions. Tests put themselves in between, to lose, repeat and delay commands.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use consensus_api::GroupId;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_partitions::{Error, Partitions, Span};
+
+use crate::protocol::{Answer, Command, Query, Reply};
+use crate::tablet::Tablet;
+
+/// Which state may answer a query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Freshness {
+    /// That of any replica, however old. It costs no round, and wakes no group.
+    Any,
+    Linearizable,
+}
+
+pub(crate) trait Route: Send + Sync + 'static {
+    /// By a map that may be out of date; `None` before the first.
+    fn group_of(&self, key: &[u8]) -> Option<GroupId>;
+
+    /// A key of each partition that this host leads.
+    fn led(&self) -> Vec<Bytes>;
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
+
+    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
+}
+
+/// The route through real partitions.
+pub(crate) struct Router {
+    partitions: Partitions<Tablet>,
+    /// A key of each fixed partition that was led here: finding one takes as many hashes as there are partitions.
+    slots: Mutex<BTreeMap<u32, Bytes>>,
+}
+
+impl Router {
+    pub(crate) fn new(partitions: Partitions<Tablet>) -> Self {
+        Self { partitions, slots: Mutex::default() }
+    }
+
+    fn key_in(&self, span: &Span) -> Bytes {
+        match span {
+            Span::Range(range) => Bytes::copy_from_slice(range.start.as_ref()),
+            Span::Slot { index, .. } => {
+                let search = || (0..u32::MAX).map(u32::to_le_bytes).find(|key| span.contains(key));
+                let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+                slots.entry(*index).or_insert_with(|| search().unwrap_or_default().to_vec().into()).clone()
+            }
+        }
+    }
+}
+
+impl Route for Router {
+    fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        self.partitions.map().group_of(key)
+    }
+
+    fn led(&self) -> Vec<Bytes> {
+        self.partitions.led().iter().map(|span| self.key_in(span)).collect()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+        self.partitions.propose(command).boxed()
+    }
+
+    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+        match freshness {
+            Freshness::Any => self.partitions.query_stale(query).boxed(),
+            Freshness::Linearizable => self.partitions.query(query).boxed(),
+        }
+    }
+}

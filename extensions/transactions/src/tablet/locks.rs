@@ -1,0 +1,97 @@
+//! [`Locks`]: what prepared attempts hold until they are finished.
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::name::Attempt;
+use crate::protocol::{Access, HeldKey, Write};
+use crate::tablet::take_where;
+use crate::time::HybridTime;
+
+/// The attempts that may share the lock of a key which they only read.
+const READERS_MAX: usize = 256;
+
+/// A key has one lock that writes, or any number that only read. Nobody queues for a lock, so there are no deadlocks.
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Locks {
+    by_key: OrdMap<Bytes, Vec<Lock>>,
+    by_holder: OrdMap<Attempt, Vec<Bytes>>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+struct Lock {
+    holder: Attempt,
+    /// The holder does not commit before this.
+    time: HybridTime,
+    write: Option<Write>,
+}
+
+impl Locks {
+    fn of(&self, key: &Bytes) -> &[Lock] {
+        self.by_key.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn holds(&self, key: &Bytes, holder: &Attempt) -> bool {
+        self.of(key).iter().any(|lock| lock.holder == *holder)
+    }
+
+    /// A lock of another attempt that is in the way of this access.
+    pub(super) fn obstacle(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
+        let locks = self.of(&access.key);
+        let needs_all = access.write.is_some() || locks.len() >= READERS_MAX;
+        let lock =
+            locks.iter().find(|lock| lock.holder != *attempt && (needs_all || lock.write.is_some()))?;
+        Some(HeldKey { key: access.key.clone(), holder: lock.holder.clone() })
+    }
+
+    /// The prepared write of the key, if it may commit at or before `moment`.
+    pub(super) fn intent(&self, key: &Bytes, moment: HybridTime) -> Option<(Attempt, Write)> {
+        let lock = self.of(key).first().filter(|lock| lock.time <= moment)?;
+        lock.write.clone().map(|write| (lock.holder.clone(), write))
+    }
+
+    /// Locks a key that has no [obstacle](Self::obstacle). A lock that the attempt has already stays as it is.
+    pub(super) fn acquire(&mut self, holder: &Attempt, Access { key, write, .. }: Access, time: HybridTime) {
+        if !self.holds(&key, holder) {
+            self.by_holder.entry(holder.clone()).or_default().push(key.clone());
+            self.by_key.entry(key).or_default().push(Lock { holder: holder.clone(), time, write });
+        }
+    }
+
+    /// Frees all locks of the attempt, and returns the writes that it had prepared.
+    pub(super) fn release(&mut self, holder: &Attempt) -> Vec<(Bytes, Write)> {
+        let mut writes = Vec::new();
+        for key in self.by_holder.remove(holder).unwrap_or_default() {
+            let locks = self.by_key.remove(&key).unwrap_or_default();
+            let (own, others): (Vec<_>, Vec<_>) = locks.into_iter().partition(|lock| lock.holder == *holder);
+            writes.extend(own.into_iter().filter_map(|lock| Some((key.clone(), lock.write?))));
+            if !others.is_empty() {
+                self.by_key.insert(key, others);
+            }
+        }
+        writes
+    }
+
+    /// One key of each holder, oldest first.
+    pub(super) fn holders(&self) -> impl Iterator<Item = HeldKey> {
+        let held = |(holder, keys): (&Attempt, &Vec<Bytes>)| {
+            Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
+        };
+        self.by_holder.iter().filter_map(held)
+    }
+
+    pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
+        let upper = Self::of_keys(take_where(&mut self.by_key, |key| **key >= *at));
+        *self = Self::of_keys(std::mem::take(&mut self.by_key));
+        upper
+    }
+
+    fn of_keys(by_key: OrdMap<Bytes, Vec<Lock>>) -> Self {
+        let mut by_holder: OrdMap<Attempt, Vec<Bytes>> = OrdMap::new();
+        for (key, locks) in &by_key {
+            locks.iter().for_each(|lock| by_holder.entry(lock.holder.clone()).or_default().push(key.clone()));
+        }
+        Self { by_key, by_holder }
+    }
+}

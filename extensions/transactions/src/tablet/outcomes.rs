@@ -1,0 +1,145 @@
+//! [`Outcomes`]: what a tablet remembers of transactions that are decided.
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::mutation::mutated;
+use crate::name::{Attempt, TransactionName};
+use crate::protocol::{Commit, Limits, Unsettled, Verdict};
+use crate::tablet::take_where;
+use crate::time::HybridTime;
+
+/// What a record takes in memory besides its key and answer, roughly.
+const RECORD_BYTES: u64 = 160;
+
+/// Decisions. The first about an attempt stands; and once it is forgotten, nothing under so old a name is taken any more.
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Outcomes {
+    /// Commits, with the keys that other partitions may still have locked. These never expire: a partition that was down for a week
+    /// must still learn that it has to write.
+    unsettled: OrdMap<TransactionName, (Commit, Vec<Bytes>)>,
+    /// The other names of which this is the home, each with the log time of its record: committed, or else withdrawn.
+    settled: OrdMap<TransactionName, (u64, Option<Commit>)>,
+    /// Attempts that were aborted or finished here, and when, so that a command of theirs that comes late does nothing.
+    ended: OrdMap<Attempt, u64>,
+    /// What `settled` and `ended` take.
+    bytes: u64,
+    /// Names that were born before this are too old. It moves only past records that go, and never to the log's time: if that jumps,
+    /// because most clocks were wrong for a moment, new names are still good.
+    floor: HybridTime,
+}
+
+fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
+    RECORD_BYTES + (name.home.len() + commit.map_or(0, |commit| commit.answer.len())) as u64
+}
+
+impl Outcomes {
+    /// What is decided for all attempts under the name.
+    pub(super) fn of_name(&self, name: &TransactionName) -> Option<Verdict> {
+        if let Some((commit, _)) = self.unsettled.get(name) {
+            return Some(Verdict::Committed(commit.clone()));
+        }
+        match self.settled.get(name) {
+            Some((_, commit)) => Some(commit.clone().map_or(Verdict::Withdrawn, Verdict::Committed)),
+            None => (name.born < self.floor).then_some(Verdict::Forgotten { floor: self.floor }),
+        }
+    }
+
+    pub(super) fn of(&self, attempt: &Attempt) -> Option<Verdict> {
+        self.of_name(&attempt.name).or_else(|| self.ended.contains_key(attempt).then_some(Verdict::Aborted))
+    }
+
+    pub(super) fn commit(
+        &mut self,
+        name: TransactionName,
+        commit: Commit,
+        prepared: Vec<Bytes>,
+        now_ms: u64,
+    ) {
+        let mut is_settled = prepared.is_empty();
+        is_settled |= mutated("outcomes/unsettled-commit-expires");
+        if is_settled {
+            self.remember(name, Some(commit), now_ms);
+        } else {
+            self.unsettled.insert(name, (commit, prepared));
+        }
+    }
+
+    pub(super) fn settle(&mut self, name: TransactionName, now_ms: u64) {
+        if let Some((commit, _)) = self.unsettled.remove(&name) {
+            self.remember(name, Some(commit), now_ms);
+        }
+    }
+
+    pub(super) fn withdraw(&mut self, name: TransactionName, now_ms: u64) {
+        self.remember(name, None, now_ms);
+    }
+
+    fn remember(&mut self, name: TransactionName, commit: Option<Commit>, now_ms: u64) {
+        self.bytes += bytes_of(&name, commit.as_ref());
+        self.settled.insert(name, (now_ms, commit));
+    }
+
+    pub(super) fn end(&mut self, attempt: Attempt, now_ms: u64) {
+        if attempt.name.born >= self.floor && !self.ended.contains_key(&attempt) {
+            self.bytes += bytes_of(&attempt.name, None);
+            self.ended.insert(attempt, now_ms);
+        }
+    }
+
+    /// Oldest first.
+    pub(super) fn unsettled(&self) -> impl Iterator<Item = Unsettled> {
+        self.unsettled.iter().map(|(name, (commit, keys))| Unsettled {
+            attempt: Attempt { name: name.clone(), number: commit.number },
+            time: commit.time,
+            keys: keys.clone(),
+        })
+    }
+
+    /// The record that goes next: when its name was born, its log time, and whether it is one of `settled`.
+    fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
+        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
+        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
+        settled.into_iter().chain(ended).min()
+    }
+
+    /// The log time of the record that goes next.
+    pub(super) fn since_ms(&self) -> Option<u64> {
+        self.oldest().map(|(_, at_ms, _)| at_ms)
+    }
+
+    /// Forgets up to `count` records that are old enough, or for which there is no room.
+    pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
+        for _ in 0..count {
+            let Some((born, at_ms, is_settled)) = self.oldest() else { return };
+            if now_ms.saturating_sub(at_ms) < limits.outcome_ms && self.bytes <= limits.outcome_bytes_max {
+                return;
+            }
+            if !mutated("outcomes/floor-stays") {
+                self.floor = self.floor.max(born.next());
+            }
+            let freed = if is_settled {
+                take_first(&mut self.settled).map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
+            } else {
+                take_first(&mut self.ended).map(|(attempt, _)| bytes_of(&attempt.name, None))
+            };
+            self.bytes = self.bytes.saturating_sub(freed.unwrap_or(0));
+        }
+    }
+
+    /// Decisions go with the key of their home. Both halves keep what has ended, for either may get a late command of it.
+    pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
+        let unsettled = take_where(&mut self.unsettled, |name| *name.home >= *at);
+        let settled = take_where(&mut self.settled, |name| *name.home >= *at);
+        let moved: u64 = settled.iter().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
+        let shared: u64 = self.ended.keys().map(|attempt| bytes_of(&attempt.name, None)).sum();
+        self.bytes = self.bytes.saturating_sub(moved);
+        Self { unsettled, settled, ended: self.ended.clone(), bytes: moved + shared, floor: self.floor }
+    }
+}
+
+fn take_first<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>) -> Option<(K, V)> {
+    let first = map.get_min()?.0.clone();
+    map.remove_with_key(&first)
+}

@@ -1,0 +1,395 @@
+//! One tablet, command by command.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, Snapshot, StateMachine};
+use quorate_partitions::Partition;
+use testkit::Random;
+
+use super::Tablet;
+use crate::name::{Attempt, TransactionName};
+use crate::protocol::{
+    Access, Answer, Chore, Command, HeldKey, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
+};
+use crate::time::HybridTime;
+
+const NOON: u64 = 1_800_000_000_000;
+const YEAR_MS: u64 = 365 * 86_400_000;
+const LIMITS: Limits = Limits {
+    clock_ahead_max_ms: 10_000,
+    history_ms: 1_000,
+    history_bytes_max: u64::MAX,
+    outcome_ms: 60_000,
+    outcome_bytes_max: u64::MAX,
+};
+
+/// A tablet with the time of its log.
+#[derive(Clone)]
+struct Log {
+    tablet: Tablet,
+    now: u64,
+    limits: Limits,
+    names: u64,
+}
+
+fn at(millis: u64) -> HybridTime {
+    HybridTime::at(LogTime(millis))
+}
+
+fn bytes(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
+}
+
+fn put(key: &str, value: &str) -> Access {
+    Access { key: bytes(key), read: None, write: Some(Write(Some(bytes(value)))) }
+}
+
+fn delete(key: &str) -> Access {
+    Access { key: bytes(key), read: None, write: Some(Write(None)) }
+}
+
+fn read(key: &str, time: HybridTime) -> Access {
+    Access { key: bytes(key), read: Some(time), write: None }
+}
+
+fn committed(reply: Reply) -> HybridTime {
+    match reply {
+        Reply::Decided(Verdict::Committed(commit)) => commit.time,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn locked_by(key: &str, holder: &Attempt) -> Reply {
+    Reply::Conflict(Some(HeldKey { key: bytes(key), holder: holder.clone() }))
+}
+
+impl Log {
+    fn new() -> Self {
+        Self { tablet: Tablet::default(), now: NOON, limits: LIMITS, names: 0 }
+    }
+
+    fn attempt(&mut self, home: &str) -> Attempt {
+        self.names += 1;
+        Attempt {
+            name: TransactionName { born: at(self.now), nonce: self.names, home: bytes(home) },
+            number: 1,
+        }
+    }
+
+    fn apply(&mut self, chores: Vec<Chore>, step: Step) -> Reply {
+        let context = ApplyContext { index: Index(1), offset: 0, time: LogTime(self.now) };
+        self.tablet.apply(context, Command { limits: self.limits, chores, step })
+    }
+
+    fn step(&mut self, step: Step) -> Reply {
+        self.apply(Vec::new(), step)
+    }
+
+    fn pass(&mut self, millis: u64) {
+        self.now += millis;
+        self.step(Step::Collect(Bytes::new()));
+    }
+
+    fn prepare(&mut self, attempt: &Attempt, accesses: &[Access]) -> Reply {
+        self.step(Step::Prepare {
+            attempt: attempt.clone(),
+            after: at(self.now),
+            accesses: accesses.to_vec(),
+        })
+    }
+
+    fn commit(&mut self, attempt: &Attempt, accesses: &[Access], prepared: &[&str]) -> Reply {
+        let (attempt, accesses) = (attempt.clone(), accesses.to_vec());
+        let (prepared, answer) = (prepared.iter().map(|key| bytes(key)).collect(), bytes("done"));
+        self.step(Step::Commit { attempt, after: at(self.now), accesses, prepared, answer })
+    }
+
+    fn write(&mut self, accesses: &[Access]) -> HybridTime {
+        let attempt = self.attempt("home");
+        committed(self.commit(&attempt, accesses, &[]))
+    }
+
+    fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
+        let finish = Chore::Finish { attempt: attempt.clone(), keys: Vec::new(), committed };
+        self.apply(vec![finish], Step::Collect(Bytes::new()));
+    }
+
+    fn row(&self, key: &str, moment: Option<HybridTime>) -> Result<Row, Answer> {
+        match self.tablet.query(Query::Read { keys: vec![bytes(key)], moment }) {
+            Answer::Rows { mut rows, .. } => Ok(rows.remove(0)),
+            other => Err(other),
+        }
+    }
+
+    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<Bytes> {
+        self.row(key, moment).unwrap().version.value
+    }
+}
+
+#[test]
+fn a_key_is_read_as_it_was_and_never_as_its_neighbour() {
+    let mut log = Log::new();
+    let first = log.write(&[put("a", "1")]);
+    let second = log.write(&[put("a", "2"), put("b", "2")]);
+    let third = log.write(&[delete("a")]);
+    let values = |key| [HybridTime::ZERO, first, second, third].map(|moment| log.value(key, Some(moment)));
+    assert_eq!(values("a"), [None, Some(bytes("1")), Some(bytes("2")), None]);
+    assert_eq!(values("b"), [None, None, Some(bytes("2")), Some(bytes("2"))]);
+    assert_eq!(values("ab"), [None, None, None, None]);
+}
+
+#[test]
+fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split() {
+    const KEYS: [&str; 5] = ["", "a", "a\0", "b", "c"];
+    for seed in 0..20 {
+        let (mut log, mut random) = (Log::new(), Random::new(seed));
+        log.limits.history_bytes_max = [1000, u64::MAX][seed as usize % 2];
+        let mut states: Vec<(HybridTime, BTreeMap<&str, Bytes>)> = vec![Default::default()];
+        for step in 0..60 {
+            log.now += random.below(100);
+            let (key, value, mut state) =
+                (*random.pick(&KEYS).unwrap(), step.to_string(), states[step].1.clone());
+            let access = if random.one_in(3) { delete(key) } else { put(key, &value) };
+            state.remove(key);
+            state.extend(access.write.clone().unwrap().0.map(|value| (key, value)));
+            states.push((log.write(&[access]), state));
+        }
+        let upper = Log { tablet: log.tablet.split_off(b"a\0"), ..log.clone() };
+        let (mut halves, mut refused) = ([log, upper], 0);
+        for ((moment, state), key) in states.iter().flat_map(|state| KEYS.map(|key| (state, key))) {
+            match halves[usize::from(key >= "a\0")].row(key, Some(*moment)) {
+                Ok(row) => assert_eq!(row.version.value.as_ref(), state.get(key), "seed {seed}"),
+                Err(Answer::Collected(oldest)) if *moment < oldest => refused += 1,
+                Err(other) => panic!("seed {seed}: {other:?}"),
+            }
+        }
+        assert!((1..KEYS.len() * 60).contains(&refused), "seed {seed}");
+        halves.iter_mut().for_each(|half| half.pass(LIMITS.outcome_ms + 1));
+        let kept: usize = halves.iter().map(|half| half.tablet.versions.count()).sum();
+        assert_eq!(kept, states[60].1.len(), "seed {seed}: one version for each value, none for a deletion");
+        assert!(halves.iter().all(|half| half.tablet.leftovers() == Leftovers::default()));
+    }
+}
+
+#[test]
+fn a_moment_is_read_only_once_it_is_closed_and_then_nothing_is_written_at_it() {
+    let (mut log, moment) = (Log::new(), at(NOON + 5_000));
+    assert_eq!(log.row("a", Some(moment)), Err(Answer::Open));
+    assert_eq!(log.step(Step::Close { key: bytes("a"), moment }), Reply::Done);
+    let mut upper = Log { tablet: log.tablet.split_off(b"m"), now: NOON - 100, ..log.clone() };
+    assert!(log.write(&[put("a", "1")]) > moment && upper.write(&[put("z", "1")]) > moment);
+    assert_eq!((log.value("a", Some(moment)), upper.value("z", Some(moment))), (None, None));
+}
+
+#[test]
+fn readers_share_a_lock_and_a_writer_has_it_alone() {
+    let mut log = Log::new();
+    let version = log.write(&[put("a", "1")]);
+    let [one, two, writer] = ["x", "y", "z"].map(|home| log.attempt(home));
+    assert_eq!(log.prepare(&one, &[read("a", HybridTime::ZERO)]), Reply::Conflict(None));
+    assert!(matches!(log.prepare(&one, &[read("a", version)]), Reply::Prepared(_)));
+    assert!(matches!(log.prepare(&two, &[read("a", version)]), Reply::Prepared(_)));
+    assert_eq!(log.prepare(&writer, &[put("b", "2"), put("a", "2")]), locked_by("a", &one));
+    assert_eq!(log.row("b", None).unwrap().intent, None, "it locks all or nothing");
+    log.finish(&one, None);
+    assert_eq!(log.prepare(&writer, &[put("a", "2")]), locked_by("a", &two));
+    log.finish(&two, Some(at(NOON + 900)));
+    let Reply::Prepared(time) = log.prepare(&writer, &[put("a", "2")]) else { panic!() };
+    assert!(time > at(NOON + 900), "the writer comes after the reader");
+    let reader = log.attempt("x");
+    assert_eq!(log.prepare(&reader, &[read("a", version)]), locked_by("a", &writer));
+    assert_eq!(log.row("a", Some(version)).unwrap().intent, None, "it cannot commit so early");
+    assert_eq!(log.row("a", Some(time)).unwrap().intent, Some((writer, Write(Some(bytes("2"))))));
+}
+
+#[test]
+fn the_first_decision_stands() {
+    let mut log = Log::new();
+    let [won, lost, refused, withdrawn] = ["a"; 4].map(|home| log.attempt(home));
+    let commit = log.commit(&won, &[put("a", "won")], &[]);
+    assert_eq!(log.step(Step::Abort(won.clone())), commit);
+    assert_eq!(log.step(Step::Withdraw(won.name.clone())), commit);
+    assert_eq!(log.commit(&Attempt { number: 2, ..won }, &[put("a", "again")], &[]), commit);
+
+    assert_eq!(log.step(Step::Abort(lost.clone())), Reply::Decided(Verdict::Aborted));
+    assert_eq!(log.commit(&lost, &[put("a", "lost")], &[]), Reply::Decided(Verdict::Aborted));
+    assert_eq!(log.commit(&refused, &[read("a", HybridTime::ZERO)], &[]), Reply::Conflict(None));
+    assert_eq!(log.commit(&refused, &[], &[]), Reply::Decided(Verdict::Aborted));
+    log.step(Step::Withdraw(withdrawn.name.clone()));
+    assert_eq!(log.commit(&withdrawn, &[put("a", "late")], &[]), Reply::Decided(Verdict::Withdrawn));
+    assert_eq!(log.value("a", None), Some(bytes("won")));
+    committed(log.commit(&Attempt { number: 2, ..lost }, &[], &[]));
+}
+
+/// tikv#921.
+#[test]
+fn a_prepare_that_comes_after_its_transaction_was_aborted_locks_nothing() {
+    let mut log = Log::new();
+    let attempt = log.attempt("elsewhere");
+    log.finish(&attempt, None);
+    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    for (half, key) in [(&mut log, "a"), (&mut upper, "z")] {
+        assert_eq!(half.prepare(&attempt, &[put(key, "1")]), Reply::Decided(Verdict::Aborted));
+        half.pass(LIMITS.outcome_ms + 1);
+        assert!(matches!(
+            half.prepare(&attempt, &[put(key, "1")]),
+            Reply::Decided(Verdict::Forgotten { .. })
+        ));
+        assert_eq!(half.tablet.leftovers(), Leftovers::default());
+    }
+}
+
+#[test]
+fn a_prepare_and_a_finish_that_come_twice_write_once() {
+    let mut log = Log::new();
+    let attempt = log.attempt("elsewhere");
+    log.prepare(&attempt, &[put("a", "1")]);
+    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1")]) else { panic!() };
+    log.finish(&attempt, Some(time));
+    log.write(&[delete("a")]);
+    log.pass(LIMITS.history_ms);
+    log.prepare(&attempt, &[put("a", "1")]);
+    log.finish(&attempt, Some(time));
+    assert_eq!((log.value("a", None), log.tablet.versions.count()), (None, 0));
+}
+
+#[test]
+fn a_commit_is_remembered_until_it_is_settled_however_long_that_takes() {
+    let mut log = Log::new();
+    let attempt = log.attempt("z");
+    let commit = log.commit(&attempt, &[], &["far"]);
+    log.tablet = log.tablet.split_off(b"m");
+    log.pass(YEAR_MS);
+    assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
+    assert_eq!(log.tablet.leftovers().unsettled[0].keys, [bytes("far")]);
+    assert_eq!(log.apply(vec![Chore::Settle(attempt.name.clone())], Step::Abort(attempt.clone())), commit);
+    log.pass(LIMITS.outcome_ms);
+    assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
+    assert_eq!(log.tablet.leftovers(), Leftovers::default());
+}
+
+#[test]
+fn an_outcome_that_makes_room_for_others_takes_its_name_along() {
+    let mut log = Log::new();
+    log.limits.outcome_bytes_max = 1000;
+    let first = log.attempt("a");
+    log.commit(&first, &[put("a", "first")], &[]);
+    for _ in 0..20 {
+        log.now += 1;
+        log.write(&[put("a", "later")]);
+    }
+    assert!(log.tablet.leftovers().outcomes_since_ms > Some(NOON + 10));
+    assert!(matches!(
+        log.commit(&first, &[put("a", "first")], &[]),
+        Reply::Decided(Verdict::Forgotten { .. })
+    ));
+}
+
+#[test]
+fn locks_go_with_their_keys_when_the_tablet_splits() {
+    let mut log = Log::new();
+    let attempt = log.attempt("elsewhere");
+    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1"), put("m", "2")]) else { panic!() };
+    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    log.finish(&attempt, Some(time));
+    assert_eq!(upper.tablet.leftovers().locks, [HeldKey { key: bytes("m"), holder: attempt.clone() }]);
+    upper.finish(&attempt, Some(time));
+    assert_eq!([log.value("a", None), log.value("m", None)], [Some(bytes("1")), None]);
+    assert_eq!([upper.value("a", None), upper.value("m", None)], [None, Some(bytes("2"))]);
+}
+
+#[test]
+fn no_command_from_next_year_changes_anything() {
+    let mut log = Log::new();
+    log.write(&[put("a", "1")]);
+    let (before, moment) = (log.tablet.clone(), at(NOON + YEAR_MS));
+    let attempt = Attempt { name: TransactionName { born: moment, nonce: 0, home: bytes("a") }, number: 1 };
+    let replies = [
+        log.prepare(&attempt, &[put("a", "2")]),
+        log.commit(&attempt, &[put("a", "2")], &[]),
+        log.step(Step::Abort(attempt.clone())),
+        log.step(Step::Withdraw(attempt.name.clone())),
+        log.step(Step::Close { key: bytes("a"), moment }),
+    ];
+    log.finish(&attempt, None);
+    assert!(replies.iter().all(|reply| matches!(reply, Reply::ClockAhead(_))), "{replies:?}");
+    assert_eq!(log.tablet, before);
+}
+
+#[test]
+fn new_names_are_good_after_the_logs_own_time_has_jumped() {
+    let mut log = Log::new();
+    let old = log.attempt("a");
+    log.commit(&old, &[put("a", "1")], &[]);
+    log.pass(YEAR_MS);
+    log.now = NOON + 1;
+    assert!(matches!(log.commit(&old, &[put("a", "1")], &[]), Reply::Decided(Verdict::Forgotten { .. })));
+    assert_eq!(log.write(&[put("a", "2")]).wall(), LogTime(NOON + 1));
+}
+
+/// A log with something in every part of its state, and a command of each kind.
+fn specimen() -> (Log, Vec<Command>) {
+    let mut log = Log::new();
+    let [held, decided, next] = ["x", "a", "b"].map(|home| log.attempt(home));
+    log.write(&[put("a", "1")]);
+    log.write(&[delete("a")]);
+    log.prepare(&held, &[put("b", "2"), read("c", HybridTime::ZERO)]);
+    let time = committed(log.commit(&decided, &[], &["far"]));
+    let chores = vec![
+        Chore::Finish { attempt: held, keys: vec![bytes("b")], committed: Some(time) },
+        Chore::Settle(decided.name),
+    ];
+    let accesses = vec![put("a", "3"), read("b", time)];
+    let steps = [
+        Step::Prepare { attempt: next.clone(), after: time, accesses: accesses.clone() },
+        Step::Commit {
+            attempt: next.clone(),
+            after: time,
+            accesses,
+            prepared: vec![bytes("z")],
+            answer: bytes("ok"),
+        },
+        Step::Abort(next.clone()),
+        Step::Withdraw(next.name),
+        Step::Close { key: bytes("a"), moment: time },
+        Step::Collect(bytes("a")),
+    ];
+    (log, steps.map(|step| Command { limits: LIMITS, chores: chores.clone(), step }).into())
+}
+
+#[test]
+fn a_snapshot_restores_the_state_and_the_bytes_of_both_stay() {
+    let ((log, commands), mut written, mut restored) = (specimen(), Vec::new(), Tablet::default());
+    log.tablet.snapshot().write_to(&mut written).unwrap();
+    restored.restore(&mut written.as_slice()).unwrap();
+    assert_eq!(restored, log.tablet);
+    written.extend(commands.into_bytes().unwrap());
+    let image = (written.len(), quorate_partitions::stable_hash(&written));
+    assert_eq!(
+        image,
+        (797, 18_282_754_895_272_425_921),
+        "logs and snapshots hold these bytes: a change needs a new machine version"
+    );
+}
+
+#[test]
+fn no_damaged_command_makes_it_panic() {
+    let ((mut log, commands), mut random, mut applied) = (specimen(), Random::new(1), 0);
+    for _ in 0..3000 {
+        let mut damaged = random.pick(&commands).unwrap().clone().into_bytes().unwrap().to_vec();
+        for _ in 0..random.between(1, 3) {
+            let at = random.below(damaged.len() as u64) as usize;
+            damaged[at] = [0, 1, 0x7f, 0xff, random.next() as u8][random.below(5) as usize];
+        }
+        if let Ok(Command { limits, chores, step }) = Command::decode(damaged.into()) {
+            log.limits = limits;
+            log.apply(chores, step);
+            applied += 1;
+        }
+        if random.one_in(50) {
+            log = specimen().0;
+        }
+    }
+    assert!(applied > 300, "{applied}");
+}

@@ -1,0 +1,109 @@
+//! [`Versions`]: the values of keys by time. *Patterns of Distributed Systems*, "Versioned Value".
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::mutation::mutated;
+use crate::protocol::{Limits, Version, Write};
+use crate::tablet::take_where;
+use crate::time::HybridTime;
+
+/// What a version takes in memory besides its key and value, roughly.
+const VERSION_BYTES: u64 = 160;
+
+/// Every value that a key has had since the horizon.
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Versions {
+    values: OrdMap<(Bytes, HybridTime), Write>,
+    /// The writes that replaced a version, oldest first.
+    replacements: OrdMap<(HybridTime, Bytes), Replacement>,
+    /// The sum of [`Replacement::bytes`].
+    history_bytes: u64,
+    /// Earlier moments cannot be read. It moves only when a version goes, so a partition that nobody writes to can be read at any moment.
+    horizon: HybridTime,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+struct Replacement {
+    /// By the log's time, not the write's: a coordinator whose clock is behind shortens nobody's history.
+    at_ms: u64,
+    bytes: u64,
+}
+
+impl Versions {
+    pub(super) const fn horizon(&self) -> HybridTime {
+        self.horizon
+    }
+
+    /// The newest version at or before `moment`.
+    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Version {
+        let found = self.stored(key, moment);
+        found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
+    }
+
+    fn stored(&self, key: &Bytes, moment: HybridTime) -> Option<(HybridTime, &Write)> {
+        let ((found, time), write) = self.values.get_prev(&(key.clone(), moment))?;
+        (found == key).then_some((*time, write))
+    }
+
+    /// Adds a version, which is the key's newest.
+    pub(super) fn write(&mut self, key: Bytes, write: Write, time: HybridTime, now_ms: u64) {
+        match self.stored(&key, HybridTime::MAX) {
+            Some((_, Write(Some(replaced)))) => {
+                let bytes = VERSION_BYTES + (key.len() + replaced.len()) as u64;
+                self.history_bytes += bytes;
+                self.replacements.insert((time, key.clone()), Replacement { at_ms: now_ms, bytes });
+            }
+            _ if write.0.is_none() => return,
+            // A deletion goes together with the value that it replaced.
+            _ => {}
+        }
+        self.values.insert((key, time), write);
+    }
+
+    /// The log time at which the oldest version that is kept was replaced.
+    pub(super) fn history_since_ms(&self) -> Option<u64> {
+        self.replacements.get_min().map(|(_, replacement)| replacement.at_ms)
+    }
+
+    /// Removes up to `count` versions that were replaced long enough ago, or for which there is no room.
+    pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
+        for _ in 0..count {
+            let Some(((time, key), Replacement { at_ms, bytes })) = self.replacements.get_min() else {
+                return;
+            };
+            if now_ms.saturating_sub(*at_ms) < limits.history_ms
+                && self.history_bytes <= limits.history_bytes_max
+            {
+                return;
+            }
+            let (time, key) = (*time, key.clone());
+            self.history_bytes = self.history_bytes.saturating_sub(*bytes);
+            self.replacements.remove(&(time, key.clone()));
+            let newer = (key.clone(), time);
+            let older = self.values.range((key, HybridTime::ZERO)..newer.clone()).next_back();
+            if let Some(older) = older.map(|(older, _)| older.clone()) {
+                self.values.remove(&older);
+            }
+            if self.values.get(&newer) == Some(&Write(None)) {
+                self.values.remove(&newer);
+            }
+            if !mutated("versions/horizon-stays") {
+                self.horizon = self.horizon.max(time);
+            }
+        }
+    }
+
+    pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
+        let values = take_where(&mut self.values, |(key, _)| **key >= *at);
+        let replacements = take_where(&mut self.replacements, |(_, key)| **key >= *at);
+        let history_bytes = replacements.values().map(|replacement| replacement.bytes).sum();
+        self.history_bytes = self.history_bytes.saturating_sub(history_bytes);
+        Self { values, replacements, history_bytes, horizon: self.horizon }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.values.len()
+    }
+}

@@ -1,0 +1,199 @@
+//! Clients that transact, read, give up at any moment, and ask again on other hosts. They write the [`History`].
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use testkit::Random;
+use testkit::hosts::Process;
+
+use super::history::{Answer, History, Key, Lists, Operation};
+use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
+
+pub(super) const KEYS: Key = 12;
+
+pub(super) const fn key(key: Key) -> [u8; 1] {
+    [b'a' + key]
+}
+
+/// What the clients of all processes share.
+#[derive(Default)]
+pub(super) struct Notes {
+    pub(super) history: History,
+    /// Transactions that may be asked for again.
+    names: Vec<(TransactionName, Plan)>,
+    moments: Vec<HybridTime>,
+    pub(super) is_over: bool,
+}
+
+/// What a transaction does.
+#[derive(Clone)]
+pub(super) struct Plan {
+    pub(super) number: u32,
+    pub(super) reads: Vec<Key>,
+    pub(super) appends: Vec<Key>,
+    /// Its closure returns an error if the lengths of what it read add up to an odd number.
+    pub(super) is_choosy: bool,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Failure {
+    Refusal(Lists),
+    Table(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Table(error)
+    }
+}
+
+impl Plan {
+    pub(super) fn appending(number: u32, appends: &[Key]) -> Self {
+        Self { number, reads: Vec::new(), appends: appends.to_vec(), is_choosy: false }
+    }
+
+    async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
+        let mut read = Lists::new();
+        for it in self.appends.iter().chain(&self.reads) {
+            read.insert(*it, t.get(key(*it)).await?.unwrap_or_default());
+        }
+        for it in &self.appends {
+            t.put(key(*it), [&read[it][..], &[self.number]].concat())?;
+        }
+        let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
+        if self.is_choosy && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
+    }
+
+    pub(super) async fn run(self, table: Table, name: Option<TransactionName>) -> Result<Lists, Failure> {
+        match name {
+            Some(name) => table.transact_as(&name, async |t| self.work(t).await).await,
+            None => table.transact(async |t| self.work(t).await).await,
+        }
+    }
+}
+
+pub(super) fn lists(view: &View, keys: impl IntoIterator<Item = Key>) -> Lists {
+    keys.into_iter().map(|it| (it, view.get(key(it)).unwrap().unwrap_or_default())).collect()
+}
+
+pub(super) struct Client {
+    pub(super) table: Table,
+    pub(super) process: Process,
+    pub(super) notes: Arc<Mutex<Notes>>,
+    pub(super) random: Random,
+    pub(super) pause_max: Duration,
+}
+
+impl Client {
+    fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap()
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            let pause = self.random.below(self.pause_max.as_micros() as u64);
+            self.process.sleep(Duration::from_micros(pause)).await;
+            if self.notes().is_over {
+                return;
+            }
+            // A client that gives up has died, as far as the others can tell.
+            let gives_up = self.random.one_in(25);
+            let patience =
+                if gives_up { Duration::from_micros(self.random.below(15_000)) } else { Duration::MAX };
+            self.process.clone().timeout(patience, self.act()).await;
+        }
+    }
+
+    async fn act(&mut self) {
+        match self.random.below(10) {
+            0..=4 => self.transact().await,
+            5 => self.ask_again().await,
+            6..=7 => self.read(None).await,
+            _ => {
+                let place = self.random.below(40) as usize;
+                let earlier = self.notes().moments.iter().rev().nth(place).copied();
+                self.read(earlier.filter(|_| place < 25).or(Some(self.table.now()))).await;
+            }
+        }
+    }
+
+    fn some_keys(&mut self, most: u64) -> Vec<Key> {
+        let keys = (0..self.random.between(1, most)).map(|_| self.random.below(KEYS.into()) as Key);
+        let mut keys: Vec<Key> = keys.collect::<BTreeSet<_>>().into_iter().collect();
+        let first = self.random.below(keys.len() as u64);
+        keys.rotate_left(first as usize);
+        keys
+    }
+
+    fn begin(&self, began: Option<u64>, appends: Vec<Key>) -> u32 {
+        let history = &mut self.notes().history.0;
+        history.push(Operation { began, appends, ..Operation::default() });
+        history.len() as u32 - 1
+    }
+
+    fn answer(&self, number: u32, read: Lists, moment: Option<HybridTime>) {
+        let answer = Answer { ended: self.process.stamp(), read, moment };
+        self.notes().history.0[number as usize].answers.push(answer);
+    }
+
+    fn deny(&self, number: u32) {
+        self.notes().history.0[number as usize].is_denied = true;
+    }
+
+    async fn transact(&mut self) {
+        let mut appends = self.some_keys(4);
+        let reads = appends.split_off(self.random.between(1, appends.len() as u64) as usize);
+        let number = self.begin(Some(self.process.stamp()), appends.clone());
+        let plan = Plan { number, reads, appends, is_choosy: self.random.one_in(5) };
+        let name = self.random.one_in(2).then(|| self.table.name(key(plan.appends[0])));
+        self.notes().names.extend(name.clone().map(|name| (name, plan.clone())));
+        self.attempt(plan, name).await;
+    }
+
+    async fn attempt(&self, plan: Plan, name: Option<TransactionName>) {
+        let began = self.process.stamp();
+        match plan.clone().run(self.table.clone(), name.clone()).await {
+            Ok(read) => self.answer(plan.number, read, Some(self.table.now())),
+            Err(Failure::Refusal(read)) => {
+                self.deny(plan.number);
+                self.answer(self.begin(Some(began), Vec::new()), read, None);
+            }
+            Err(Failure::Table(Error::OutcomeUnknown { name })) => self.notes().names.push((name, plan)),
+            Err(Failure::Table(Error::Withdrawn { .. })) => self.deny(plan.number),
+            Err(Failure::Table(error @ (Error::Refused { .. } | Error::Encoding { .. }))) => {
+                panic!("{error}")
+            }
+            Err(Failure::Table(_)) if name.is_none() => self.deny(plan.number),
+            Err(Failure::Table(_)) => {}
+        }
+    }
+
+    /// Of a recent transaction, which may be answered, lost, or still running elsewhere.
+    async fn ask_again(&mut self) {
+        let place = self.random.below(3) as usize;
+        let Some((name, plan)) = self.notes().names.iter().rev().nth(place).cloned() else { return };
+        if !self.random.one_in(3) {
+            return self.attempt(plan, Some(name)).await;
+        }
+        match self.table.outcome(&name).await {
+            Ok(Some(read)) => self.answer(plan.number, read, Some(self.table.now())),
+            Ok(None) => self.deny(plan.number),
+            Err(_) => {}
+        }
+    }
+
+    async fn read(&mut self, moment: Option<HybridTime>) {
+        let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
+        let names: Vec<_> = keys.iter().copied().map(key).collect();
+        let number = self.begin(moment.is_none().then(|| self.process.stamp()), Vec::new());
+        let view = match moment {
+            Some(moment) => self.table.read_at(moment, names).await,
+            None => self.table.read(names).await,
+        };
+        if let Ok(view) = view {
+            self.answer(number, lists(&view, keys), Some(view.moment()));
+            self.notes().moments.push(view.moment());
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! [`History`]: what clients asked and were told, and the laws that it must keep.
+//!
+//! Every key holds a list, to which a transaction appends its number. So the last read tells in which order each key was written, and
+//! every other read where in that order it stands. The checkers know nothing else of the table.
+
+use std::collections::BTreeMap;
+
+use crate::HybridTime;
+
+pub(super) type Key = u8;
+pub(super) type Lists = BTreeMap<Key, Vec<u32>>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Law {
+    /// A transaction takes effect at most once, and all who ask get the same answer.
+    Once,
+    /// Who is told "committed" finds it so in every partition, who is told "did not happen" in none; the rest is all or nothing.
+    Atomic,
+    /// There is an order, one after the other, in which everybody would have read the same.
+    Serializable,
+    /// A read of the present sees every commit that was answered before it began.
+    Fresh,
+    /// A later moment shows no less, the same moment the same, and a host's clock is not before its commits.
+    Moments,
+    /// In that order, what has ended comes before what began afterwards.
+    RealTime,
+    /// After the faults, transactions commit again, and nothing is left behind.
+    Recovers,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Breach(pub(super) Law, pub(super) String);
+
+/// A transaction or a read. Its number is its place in the history.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Operation {
+    /// `None` for a read of the past.
+    pub(super) began: Option<u64>,
+    pub(super) appends: Vec<Key>,
+    /// One for each time that it was answered as done.
+    pub(super) answers: Vec<Answer>,
+    /// Somebody was told that it did not happen and never will.
+    pub(super) is_denied: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) ended: u64,
+    pub(super) read: Lists,
+    /// Of a view its moment, of a commit its host's clock afterwards; `None` for a transaction that only read.
+    pub(super) moment: Option<HybridTime>,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct History(pub(super) Vec<Operation>);
+
+pub(super) fn require(holds: bool, law: Law, what: impl FnOnce() -> String) -> Result<(), Breach> {
+    if holds { Ok(()) } else { Err(Breach(law, what())) }
+}
+
+impl History {
+    /// `last` is all keys, read when nothing was under way any more.
+    pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Breach> {
+        self.check_outcomes(last)?;
+        let mut after = self.dependencies(last)?;
+        require_order(&after, Law::Serializable)?;
+        self.check_views(last)?;
+        if in_real_time {
+            self.add_real_time(&mut after);
+            require_order(&after, Law::RealTime)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn commits(&self) -> usize {
+        self.answered().filter(|(_, operation, _)| !operation.appends.is_empty()).count()
+    }
+
+    fn answered(&self) -> impl Iterator<Item = (u32, &Operation, &Answer)> {
+        (0..)
+            .zip(&self.0)
+            .filter_map(|(number, operation)| Some((number, operation, operation.answers.first()?)))
+    }
+
+    fn check_outcomes(&self, last: &Lists) -> Result<(), Breach> {
+        for (number, operation) in (0..).zip(&self.0) {
+            let count = |key| last[key].iter().filter(|found| **found == number).count();
+            let counts: Vec<usize> = operation.appends.iter().map(count).collect();
+            let told = || format!("{number} is found {counts:?} times: {operation:?}");
+            require(counts.iter().all(|count| *count <= 1), Law::Once, told)?;
+            require(operation.answers.windows(2).all(|two| two[0].read == two[1].read), Law::Once, told)?;
+            let (is_everywhere, is_nowhere) = (!counts.contains(&0), !counts.contains(&1));
+            require(is_everywhere || (is_nowhere && operation.answers.is_empty()), Law::Atomic, told)?;
+            require(is_nowhere || !operation.is_denied, Law::Atomic, told)?;
+        }
+        Ok(())
+    }
+
+    /// For each operation those that must come after it: who overwrote or read what it wrote, and who overwrote what it read.
+    fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Breach> {
+        let mut after = vec![Vec::new(); self.0.len()];
+        let mut order = |first: u32, second: u32| {
+            after[first as usize].extend((first != second).then_some(second as usize));
+        };
+        last.values().flat_map(|list| list.windows(2)).for_each(|two| order(two[0], two[1]));
+        for (number, _, answer) in self.answered() {
+            for (key, list) in &answer.read {
+                let told = || format!("{number} read {list:?} in {key}, which became {:?}", last[key]);
+                require(last[key].starts_with(list) && !list.contains(&number), Law::Serializable, told)?;
+                list.last().into_iter().for_each(|writer| order(*writer, number));
+                last[key].get(list.len()).into_iter().for_each(|next| order(number, *next));
+            }
+        }
+        Ok(after)
+    }
+
+    fn check_views(&self, last: &Lists) -> Result<(), Breach> {
+        let answers: Vec<_> = self.0.iter().map(|operation| operation.answers.first()).collect();
+        let mut lengths: Vec<(Key, HybridTime, usize)> = Vec::new();
+        for (number, reader, view) in self.answered().filter(|(_, operation, _)| operation.appends.is_empty())
+        {
+            for (key, list) in &view.read {
+                lengths.extend(view.moment.map(|moment| (*key, moment, list.len())));
+                for missed in &last[key][list.len()..] {
+                    let Some(commit) = answers[*missed as usize] else { continue };
+                    let told = || format!("{number} misses {missed} in {key}: {reader:?}, {commit:?}");
+                    require(reader.began.is_none_or(|began| began < commit.ended), Law::Fresh, told)?;
+                    require(view.moment < commit.moment, Law::Moments, told)?;
+                }
+            }
+        }
+        lengths.sort_unstable();
+        lengths.windows(2).filter(|two| two[0].0 == two[1].0).try_for_each(|two| {
+            let fits = if two[0].1 == two[1].1 { two[0].2 == two[1].2 } else { two[0].2 <= two[1].2 };
+            require(fits, Law::Moments, || format!("(key, moment, length): {two:?}"))
+        })
+    }
+
+    /// Adds a node for each answer, in a chain. An operation comes before its own answer, and after the last one before it began.
+    fn add_real_time(&self, after: &mut Vec<Vec<usize>>) {
+        let timed = self.answered().filter(|(_, operation, _)| operation.began.is_some());
+        let mut ends: Vec<(u64, u32)> = timed.map(|(number, _, answer)| (answer.ended, number)).collect();
+        ends.sort_unstable();
+        let first = after.len();
+        for (place, (_, number)) in ends.iter().enumerate() {
+            after[*number as usize].push(first + place);
+            after.push(vec![first + place + 1]);
+        }
+        after.push(Vec::new());
+        for (number, began) in self.0.iter().enumerate().filter_map(|(number, it)| Some((number, it.began?)))
+        {
+            if let Some(place) = ends.partition_point(|(ended, _)| *ended < began).checked_sub(1) {
+                after[first + place].push(number);
+            }
+        }
+    }
+}
+
+/// Whether there is no circle: takes away, again and again, what nothing comes before.
+fn require_order(after: &[Vec<usize>], law: Law) -> Result<(), Breach> {
+    let mut before = vec![0_usize; after.len()];
+    after.iter().flatten().for_each(|later| before[*later] += 1);
+    let mut free: Vec<usize> = (0..after.len()).filter(|node| before[*node] == 0).collect();
+    while let Some(node) = free.pop() {
+        for later in &after[node] {
+            before[*later] -= 1;
+            free.extend((before[*later] == 0).then_some(*later));
+        }
+    }
+    let stuck: Vec<usize> = (0..after.len()).filter(|node| before[*node] > 0).take(12).collect();
+    require(stuck.is_empty(), law, || format!("there is a circle at or before the operations {stuck:?}"))
+}
+
+/// An operation that ran between two stamps, read these lists of the keys 0 and 1, and appended.
+fn done(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> Operation {
+    let read = (0..).zip(read).filter_map(|(key, list)| Some((key, list?.to_vec()))).collect();
+    let moment = (!appends.is_empty()).then_some(HybridTime::MAX);
+    let answers = vec![Answer { ended, read, moment }];
+    Operation { began: Some(began), appends: appends.to_vec(), answers, is_denied: false }
+}
+
+#[test]
+fn each_anomaly_breaks_its_law() {
+    let broken = |operations: &[Operation], last: [&[u32]; 2]| {
+        let last = (0..).zip(last.map(<[u32]>::to_vec)).collect();
+        History(operations.to_vec()).check(&last, true).err().map(|Breach(law, _)| law)
+    };
+    let (empty, none) = (Some(&[][..]), [None, None]);
+    let both = done(1, 2, none, &[0, 1]);
+    assert_eq!(broken(&[both.clone(), done(3, 4, [Some(&[0]), Some(&[0])], &[])], [&[0], &[0]]), None);
+    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[0, 0], &[]]), Some(Law::Once));
+    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[], &[]]), Some(Law::Atomic));
+    assert_eq!(broken(&[Operation { answers: Vec::new(), ..both.clone() }], [&[0], &[]]), Some(Law::Atomic));
+    let denied = Operation { answers: Vec::new(), is_denied: true, ..both.clone() };
+    assert_eq!(broken(&[denied], [&[0], &[0]]), Some(Law::Atomic));
+    let write_skew = [done(1, 3, [empty, empty], &[0]), done(2, 4, [empty, empty], &[1])];
+    assert_eq!(broken(&write_skew, [&[0], &[1]]), Some(Law::Serializable));
+    let torn = done(0, 4, [Some(&[0]), empty], &[]);
+    assert_eq!(broken(&[both.clone(), torn], [&[0], &[0]]), Some(Law::Serializable));
+    assert_eq!(broken(&[both.clone(), done(3, 4, [empty, empty], &[])], [&[0], &[0]]), Some(Law::Fresh));
+    let at_zero = |list| {
+        let mut view = done(0, 4, [list, None], &[]);
+        view.answers[0].moment = Some(HybridTime::ZERO);
+        view
+    };
+    assert_eq!(broken(&[both, at_zero(empty), at_zero(Some(&[0]))], [&[0], &[0]]), Some(Law::Moments));
+    let reversed = [done(1, 2, none, &[0]), done(3, 4, none, &[1]), done(0, 5, [empty, Some(&[1])], &[])];
+    assert_eq!(broken(&reversed, [&[0], &[1]]), Some(Law::RealTime));
+}

@@ -1,0 +1,132 @@
+//! [`Mischief`]: a route on which commands come twice and late, answers are lost, and the process dies between any two of them.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::GroupId;
+use futures::FutureExt;
+use futures::future::{BoxFuture, pending};
+use quorate_partitions::Error;
+use testkit::Random;
+use testkit::hosts::Process;
+
+use crate::protocol::{Answer, Command, Query, Reply};
+use crate::route::{Freshness, Route};
+
+/// What happens to a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Prank {
+    /// It is kept back, and its sender never learns what became of it.
+    Delay,
+    Repeat,
+    LoseAnswer,
+    DieBefore,
+    DieAfter,
+}
+
+type Script = Box<dyn FnMut(&Command) -> Option<Prank> + Send>;
+
+/// What the routes of all processes share.
+#[derive(Default)]
+pub(super) struct Pranks {
+    /// Commands that are still under way, also from processes that have died.
+    pub(super) late: Vec<Command>,
+    /// One command in so many meets with a prank.
+    pub(super) one_in: u64,
+    /// One such prank in so many is a death.
+    pub(super) deaths_one_in: u64,
+    /// Decides instead of chance.
+    pub(super) script: Option<Script>,
+    /// How many commands tables have sent.
+    pub(super) sent: usize,
+}
+
+#[derive(Clone)]
+pub(super) struct Mischief {
+    pub(super) route: Arc<dyn Route>,
+    pub(super) process: Process,
+    pub(super) pranks: Arc<Mutex<Pranks>>,
+    pub(super) random: Arc<Mutex<Random>>,
+}
+
+impl Mischief {
+    fn draw(&self, command: &Command) -> Option<Prank> {
+        let (mut pranks, mut random) = (self.pranks.lock().unwrap(), self.random.lock().unwrap());
+        pranks.sent += 1;
+        if let Some(script) = &mut pranks.script {
+            return script(command);
+        }
+        let kinds: &[Prank] = if random.one_in(pranks.deaths_one_in) {
+            &[Prank::DieBefore, Prank::DieAfter]
+        } else {
+            &[Prank::Delay, Prank::Repeat, Prank::Repeat, Prank::LoseAnswer]
+        };
+        random.pick(kinds).copied().filter(|_| random.one_in(pranks.one_in))
+    }
+
+    async fn die(&self) {
+        self.process.exit("it dies amid a transaction");
+        pending::<()>().await;
+    }
+
+    /// Hands in the commands that are late, unless a script keeps them.
+    pub(super) async fn deliver_late(self, gap_max: Duration) {
+        loop {
+            let (gap, place) = {
+                let mut random = self.random.lock().unwrap();
+                (random.below(gap_max.as_micros() as u64), random.next() as usize)
+            };
+            self.process.sleep(Duration::from_micros(gap)).await;
+            let command = {
+                let mut pranks = self.pranks.lock().unwrap();
+                let place = place.checked_rem(pranks.late.len()).filter(|_| pranks.script.is_none());
+                place.map(|place| pranks.late.swap_remove(place))
+            };
+            if let Some(command) = command {
+                let route = self.route.clone();
+                tokio::spawn(async move { route.propose(command).await });
+            }
+        }
+    }
+}
+
+impl Route for Mischief {
+    fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        self.route.group_of(key)
+    }
+
+    fn led(&self) -> Vec<Bytes> {
+        self.route.led()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+        let Some(prank) = self.draw(&command) else { return self.route.propose(command) };
+        async move {
+            let keep = |command| self.pranks.lock().unwrap().late.push(command);
+            match prank {
+                Prank::Delay => keep(command),
+                Prank::Repeat => {
+                    let reply = self.route.propose(command.clone()).await;
+                    // The partitions promise that what "did not happen" never does. A name from the future gets no record, and relies on that.
+                    if reply.as_ref().is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_))) {
+                        keep(command);
+                    }
+                    return reply;
+                }
+                Prank::LoseAnswer => drop(self.route.propose(command).await),
+                Prank::DieBefore => self.die().await,
+                Prank::DieAfter => {
+                    let _ = self.route.propose(command).await;
+                    self.die().await;
+                }
+            }
+            Err(Error::OutcomeUnknown { reason: format!("{prank:?}") })
+        }
+        .boxed()
+    }
+
+    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.route.query(query, freshness)
+    }
+}

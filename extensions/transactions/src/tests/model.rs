@@ -1,0 +1,152 @@
+//! [`Model`]: partitions without consensus. They do what real ones may: lag, split, stall, and leave routers with old maps. A run on them
+//! is quick, so that many seeds can be tried.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::{ApplyContext, GroupId, Index, LogTime, Queryable, StateMachine};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_partitions::{Error, Partition};
+use testkit::Random;
+use testkit::hosts::{Process, WALL_START};
+
+use crate::Tablet;
+use crate::protocol::{Answer, Command, Query, Reply};
+use crate::route::{Freshness, Route};
+
+/// How many earlier states of a group its replicas may still have, and for how long.
+const LAG_MAX: usize = 6;
+const LAG_TIME_MAX: Duration = Duration::from_millis(60);
+
+#[derive(Default)]
+struct Group {
+    tablet: Tablet,
+    /// Earlier states, with when each was replaced.
+    earlier: VecDeque<(Duration, Tablet)>,
+    stalled_until: Duration,
+}
+
+/// The groups, by the first key of each.
+#[derive(Clone)]
+pub(super) struct Model(Arc<Mutex<BTreeMap<Bytes, Group>>>);
+
+impl Model {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Mutex::new([(Bytes::new(), Group::default())].into())))
+    }
+
+    pub(super) fn split(&self, at: &[u8]) {
+        let (start, mut groups) = (self.start_of(at), self.0.lock().unwrap());
+        if start != at {
+            let lower = groups.get_mut(&start).unwrap();
+            let upper =
+                Group { tablet: lower.tablet.split_off(at), earlier: lower.earlier.clone(), ..*lower };
+            groups.insert(Bytes::copy_from_slice(at), upper);
+        }
+    }
+
+    /// The group of the key has no leader until then.
+    pub(super) fn stall(&self, key: &[u8], until: Duration) {
+        let start = self.start_of(key);
+        self.0.lock().unwrap().get_mut(&start).unwrap().stalled_until = until;
+    }
+
+    fn starts(&self) -> Vec<Bytes> {
+        self.0.lock().unwrap().keys().cloned().collect()
+    }
+
+    fn start_of(&self, key: &[u8]) -> Bytes {
+        self.0.lock().unwrap().keys().rfind(|start| ***start <= *key).unwrap().clone()
+    }
+
+    pub(super) fn route(&self, process: &Process) -> ModelRoute {
+        let (map, random) = (Mutex::new(self.starts()), Mutex::new(process.random("route")));
+        ModelRoute { model: self.clone(), process: process.clone(), map, random }
+    }
+}
+
+pub(super) struct ModelRoute {
+    model: Model,
+    process: Process,
+    /// Brought up to date only when it proves wrong.
+    map: Mutex<Vec<Bytes>>,
+    random: Mutex<Random>,
+}
+
+impl ModelRoute {
+    fn below(&self, end: u64) -> u64 {
+        self.random.lock().unwrap().below(end)
+    }
+
+    async fn travel(&self) {
+        let most = if self.below(10) == 0 { 20_000 } else { 2_000 };
+        self.process.sleep(Duration::from_micros(self.below(most))).await;
+    }
+
+    fn with_group<T>(
+        &self,
+        keys: &[Bytes],
+        needs_leader: bool,
+        work: impl FnOnce(&mut Group) -> T,
+    ) -> Result<T, Error> {
+        let start = self.model.start_of(&keys[0]);
+        if keys.iter().any(|key| self.model.start_of(key) != start) {
+            *self.map.lock().unwrap() = self.model.starts();
+            return Err(Error::Apart);
+        }
+        let mut groups = self.model.0.lock().unwrap();
+        let group = groups.get_mut(&start).unwrap();
+        if needs_leader && self.process.now() < group.stalled_until {
+            return Err(Error::Unavailable { reason: "no leader".into() });
+        }
+        Ok(work(group))
+    }
+}
+
+impl Route for ModelRoute {
+    fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        let map = self.map.lock().unwrap();
+        map.iter()
+            .rfind(|start| ***start <= *key)
+            .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
+    }
+
+    fn led(&self) -> Vec<Bytes> {
+        self.model.starts().into_iter().skip(self.process.id().0 as usize - 1).step_by(4).collect()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+        async move {
+            self.travel().await;
+            let (keys, now) = (command.keys().cloned().collect::<Vec<_>>(), self.process.now());
+            let time = LogTime(WALL_START.0 + now.as_millis() as u64 - self.below(5));
+            let reply = self.with_group(&keys, true, |group| {
+                group.earlier.truncate(LAG_MAX - 1);
+                group.earlier.push_front((now, group.tablet.clone()));
+                group.tablet.apply(ApplyContext { index: Index(1), offset: 0, time }, command)
+            });
+            self.travel().await;
+            reply
+        }
+        .boxed()
+    }
+
+    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+        async move {
+            let is_linearizable = freshness == Freshness::Linearizable;
+            if is_linearizable || self.below(4) == 0 {
+                self.travel().await;
+            }
+            let lag = if is_linearizable { LAG_MAX } else { self.below(3 * LAG_MAX as u64) as usize };
+            self.with_group(query.keys(), is_linearizable, |group| {
+                let earlier =
+                    group.earlier.get(lag).filter(|(until, _)| self.process.now() < *until + LAG_TIME_MAX);
+                earlier.map_or(&group.tablet, |(_, tablet)| tablet).query(query.clone())
+            })
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,322 @@
+//! Scripted runs on real partitions: one fault at one step.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use consensus_api::{LogTime, Raw};
+use testkit::hosts::WALL_START;
+
+use super::clients::{Failure, KEYS, Plan, key, lists};
+use super::history::{Breach, Law, Lists};
+use super::mischief::Prank;
+use super::world::{BOUND, Ground, HOSTS, Scenario, World};
+use crate::protocol::{Chore, Command, Leftovers, Reply, Step, Verdict};
+use crate::{
+    Error, HybridTime, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Table, TableConfig,
+    Transaction,
+};
+
+/// A key of each partition. The first is the home.
+const SPREAD: [u8; 3] = [0, 4, 8];
+const YEAR_MS: i64 = 365 * 86_400_000;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn world(ground: Ground) -> World {
+    let mut world = World::new(Scenario::new(ground, 1));
+    world.sim.run_for(3 * SECOND);
+    world
+}
+
+fn append(world: &mut World, host: u64, number: u32, keys: &[u8]) -> Result<Lists, Failure> {
+    let plan = Plan::appending(number, keys);
+    world.on(host, |app| plan.run(app.table, None))
+}
+
+fn all(keys: &[u8], list: &[u32]) -> Lists {
+    keys.iter().map(|key| (*key, list.to_vec())).collect()
+}
+
+/// The first command of this kind meets with the prank.
+fn once(world: &World, prank: Prank, is_it: fn(&Command) -> bool) {
+    let mut prank = Some(prank);
+    world.pranks().script = Some(Box::new(move |command| prank.take_if(|_| is_it(command))));
+}
+
+fn is_prepare(command: &Command) -> bool {
+    matches!(command.step, Step::Prepare { .. })
+}
+
+fn is_commit(command: &Command) -> bool {
+    matches!(command.step, Step::Commit { .. })
+}
+
+fn is_finish(command: &Command) -> bool {
+    matches!(command.chores[..], [Chore::Finish { .. }, ..])
+}
+
+fn is_settle(command: &Command) -> bool {
+    matches!(command.chores[..], [Chore::Settle(_), ..])
+}
+
+#[test]
+fn one_partition_takes_one_command_two_take_two_and_an_idle_table_none() {
+    let mut world = world(Ground::Raft);
+    append(&mut world, 1, 1, &[0, 1, 2]).unwrap();
+    world.sim.run_for(SECOND);
+    assert_eq!(world.pranks().sent, 1);
+    world.on(1, |app| async move {
+        for number in 2..12 {
+            Plan::appending(number, &[0, 4]).run(app.table.clone(), None).await.unwrap();
+        }
+    });
+    let sent = world.pranks().sent;
+    assert!((21..=24).contains(&sent), "{sent}: most chores ride with the next transaction");
+
+    world.sim.run_for(10 * SECOND);
+    assert_eq!(SPREAD.map(|key| world.leftovers(1, key)), [(); 3].map(|()| Some(Leftovers::default())));
+    let sent = world.pranks().sent;
+    world.sim.run_for(10 * SECOND);
+    assert_eq!(world.pranks().sent, sent, "once the garbage is collected");
+}
+
+fn a_death_at_any_step_blocks_nobody(ground: Ground) {
+    let (mut world, mut expected) = (world(ground), Vec::new());
+    let steps: [fn(&Command) -> bool; 4] = [is_prepare, is_commit, is_finish, is_settle];
+    let deaths = steps.into_iter().flat_map(|step| [(step, Prank::DieBefore), (step, Prank::DieAfter)]);
+    for (number, (step, death)) in (0..).zip(deaths) {
+        // Each host dies twice, so the leader of the home is among them.
+        let (victim, other) = (u64::from(number) % HOSTS + 1, u64::from(number + 1) % HOSTS + 1);
+        let name = world.on(other, |app| async move { app.table.name(key(0)) });
+        let (plan, sent) = (Plan::appending(number, &SPREAD), Some(name.clone()));
+        once(&world, death, step);
+        world.sim.spawn(victim, move |app, _| plan.run(app.table, sent));
+        assert!(world.sim.run_until(5 * SECOND, |sim| sim.process(victim).is_none()), "{number}");
+        world.sim.kill(victim);
+
+        let (before, has_committed) = (all(&SPREAD, &expected), number >= 3);
+        expected.push(number);
+        let seen = world.read(other, SPREAD).unwrap();
+        assert_eq!(seen, if has_committed { all(&SPREAD, &expected) } else { before.clone() }, "{number}");
+        let again = world.on(other, move |app| Plan::appending(number, &SPREAD).run(app.table, Some(name)));
+        assert_eq!(again, Ok(before), "{number}: the answer is that of the one run that counts");
+        world.sim.start(victim);
+        world.sim.run_for(2 * SECOND);
+        assert_eq!(world.read(victim, SPREAD), Ok(all(&SPREAD, &expected)));
+    }
+}
+
+#[test]
+fn a_coordinator_that_dies_at_any_step_blocks_nobody_and_its_client_asks_again() {
+    a_death_at_any_step_blocks_nobody(Ground::Raft);
+    a_death_at_any_step_blocks_nobody(Ground::MultiPaxos);
+}
+
+/// tikv#921.
+#[test]
+pub(super) fn a_prepare_and_a_commit_that_come_after_the_abort_do_nothing() {
+    let mut world = world(Ground::Raft);
+    for (number, step) in (0..).zip([is_prepare, is_commit]) {
+        once(&world, Prank::Delay, step);
+        append(&mut world, 1, number, &SPREAD).unwrap();
+        world.sim.run_for(SECOND / 10);
+        let late = world.pranks().late.pop().unwrap();
+        let reply = world.on(2, |app| async move { app.route.propose(late).await });
+        assert_eq!(reply, Ok(Reply::Decided(Verdict::Aborted)));
+        assert!(SPREAD.iter().all(|key| world.leftovers(2, *key).unwrap().locks.is_empty()));
+    }
+    assert_eq!(world.read(3, SPREAD), Ok(all(&SPREAD, &[0, 1])));
+}
+
+/// tidb#33641, tikv#8589. One partition is never told, for longer than outcomes are remembered.
+#[test]
+pub(super) fn who_is_told_committed_finds_it_in_every_partition() {
+    let mut world = world(Ground::MultiPaxos);
+    let tells_the_last = |chore: &Chore| chore.keys().iter().any(|it| **it == key(8));
+    let script = move |command: &Command| command.chores.iter().any(tells_the_last).then_some(Prank::Delay);
+    world.pranks().script = Some(Box::new(script));
+    append(&mut world, 1, 7, &SPREAD).unwrap();
+    world.sim.run_for(SECOND / 10);
+    (1..=HOSTS).for_each(|host| world.sim.crash(host));
+    world.sim.run_for(60 * SECOND);
+    (1..=HOSTS).for_each(|host| world.sim.start(host));
+    world.sim.run_for(8 * SECOND);
+    assert_eq!(world.leftovers(1, 8).unwrap().locks.len(), 1);
+    for (host, key) in (2..).zip(SPREAD) {
+        assert_eq!(world.read(host, [key]), Ok(all(&[key], &[7])));
+    }
+}
+
+/// cockroachdb/docs#18334.
+#[test]
+pub(super) fn a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time() {
+    let mut world = world(Ground::Raft);
+    for host in 1..=HOSTS {
+        world.sim.set_wall(host, YEAR_MS, None);
+        world.sim.run_for(2 * SECOND);
+        for keys in [&SPREAD[..1], &SPREAD] {
+            let refused = append(&mut world, host, 99, keys);
+            assert!(
+                matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))),
+                "host {host} is not stopped: {refused:?}"
+            );
+        }
+        let read = world.on(host, |app| async move { app.table.read_at(app.table.now(), [key(0)]).await });
+        assert!(matches!(read, Err(Error::ClockAhead(_))), "{read:?}");
+        append(&mut world, host % HOSTS + 1, host as u32, &SPREAD).unwrap();
+
+        world.sim.set_wall(host, 0, None);
+        append(&mut world, host, host as u32, &SPREAD).unwrap();
+        let soon = HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64));
+        assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
+        // Members ask each other for their clocks every few seconds. Until they have, two wrong ones would be a majority.
+        world.sim.run_for(20 * SECOND);
+    }
+    assert_eq!(world.read(1, SPREAD), Ok(all(&SPREAD, &[1, 1, 2, 2, 3, 3, 4, 4])));
+}
+
+#[test]
+fn a_clock_that_is_a_year_behind_learns_the_time() {
+    let mut world = world(Ground::Raft);
+    append(&mut world, 2, 1, &SPREAD).unwrap();
+    world.sim.run_for(8 * SECOND);
+    world.sim.set_wall(1, -YEAR_MS, None);
+    // It reads nothing, so it hears the time only when its name is refused as too old.
+    let written = world.on(1, |app| async move { app.table.transact(async |t| t.delete(key(0))).await });
+    assert_eq!(written, Ok(()));
+    assert!(world.sim.app(1).unwrap().table.now().wall() > WALL_START);
+}
+
+#[test]
+fn a_replica_that_is_cut_off_answers_for_a_moment_that_it_has_passed() {
+    let mut world = world(Ground::Raft);
+    append(&mut world, 1, 1, &[0]).unwrap();
+    let moment = world.sim.app(1).unwrap().table.now();
+    append(&mut world, 1, 2, &[0]).unwrap();
+    world.sim.run_for(SECOND / 2);
+    let map = world.sim.app(1).unwrap().partitions.unwrap().map();
+    (1..=HOSTS).for_each(|host| world.sim.isolate(host));
+    for host in map.placement(map.group_of(&key(0)).unwrap()).unwrap().hosts() {
+        let view = world.on(host.0, move |app| async move { app.table.read_at(moment, [key(0)]).await });
+        assert_eq!(lists(&view.unwrap(), [0]), all(&[0], &[1]));
+    }
+    assert!(matches!(world.read(1, [0]), Err(Error::Unavailable { .. })), "the present needs a majority");
+
+    world.sim.heal();
+    world.sim.run_for(8 * SECOND);
+    let view = world.on(1, move |app| async move { app.table.read_at(moment, [key(0)]).await });
+    assert!(matches!(view, Err(Error::Collected { .. })), "{view:?}");
+}
+
+#[test]
+pub(super) fn a_name_tells_the_outcome_on_any_host_until_it_is_too_old() {
+    let mut world = world(Ground::Model);
+    once(&world, Prank::LoseAnswer, is_commit);
+    assert_eq!(
+        append(&mut world, 1, 1, &[0, 4]),
+        Ok(all(&[0, 4], &[])),
+        "the table asks for a lost answer by itself"
+    );
+    world.sim.run_for(SECOND / 10);
+
+    world.pranks().script = Some(Box::new(|command| (!is_prepare(command)).then_some(Prank::LoseAnswer)));
+    let Err(Failure::Table(Error::OutcomeUnknown { name })) = append(&mut world, 1, 2, &[0, 4]) else {
+        panic!()
+    };
+    world.pranks().script = None;
+    let outcome =
+        |world: &mut World, name| world.on(2, |app| async move { app.table.outcome::<Lists>(&name).await });
+    assert_eq!(outcome(&mut world, name.clone()), Ok(Some(all(&[0, 4], &[1]))));
+
+    let unused = world.sim.app(3).unwrap().table.name(key(0));
+    assert_eq!(outcome(&mut world, unused.clone()), Ok(None));
+    let withdrawn = Err(Failure::Table(Error::Withdrawn { name: unused.clone() }));
+    assert_eq!(world.on(3, |app| Plan::appending(3, &[0]).run(app.table, Some(unused))), withdrawn);
+
+    world.sim.run_for(SECOND);
+    assert_eq!(outcome(&mut world, name.clone()), Err(Error::Forgotten { name: name.clone() }));
+    let forgotten = Err(Failure::Table(Error::Forgotten { name: name.clone() }));
+    assert_eq!(world.on(3, |app| Plan::appending(2, &[0, 4]).run(app.table, Some(name))), forgotten);
+    assert_eq!(world.read(4, [0, 4]), Ok(all(&[0, 4], &[1, 2])));
+}
+
+#[test]
+fn with_the_wait_a_host_whose_clock_is_behind_sees_what_was_committed_and_one_without_a_bound_refuses() {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Ground::Raft, 1) });
+    let (bound, skew) = (Some(BOUND * 10), BOUND.as_millis() as i64 * 10);
+    world.sim.set_wall(1, skew, bound);
+    world.sim.set_wall(2, -skew, bound);
+    append(&mut world, 1, 1, &SPREAD).unwrap();
+    assert_eq!(world.read(2, SPREAD), Ok(all(&SPREAD, &[1])));
+    world.sim.set_wall(2, 0, None);
+    assert_eq!(append(&mut world, 2, 2, &SPREAD), Err(Error::NoClockBound.into()));
+    assert_eq!(world.read(2, SPREAD), Err(Error::NoClockBound));
+}
+
+#[test]
+fn clocks_that_leave_their_bound_cost_the_order_in_real_time_and_nothing_else() {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Ground::Model, 1) });
+    world.sim.set_wall(1, 200, Some(BOUND));
+    world.sim.set_wall(2, -200, Some(BOUND));
+    world.start_clients(8);
+    world.sim.run_for(2 * SECOND);
+    // The laws are checked in their order, so those before these hold.
+    let verdict = world.verdict();
+    assert!(matches!(verdict, Err(Breach(Law::Fresh | Law::RealTime, _))), "{verdict:?}");
+}
+
+#[test]
+fn a_transaction_reads_its_own_writes_and_an_error_writes_nothing() {
+    let (view, runs) = world(Ground::Model).on(1, |app| async move {
+        let runs = AtomicU32::new(0);
+        let written = app.table.transact(async |t| {
+            t.put("a", 1_u32)?;
+            t.put("z", "one".to_owned())?;
+            t.put("gone", 1_u32)?;
+            t.delete("gone")?;
+            Ok::<_, Error>((t.get::<u32>("a").await?, t.get::<u32>("gone").await?))
+        });
+        assert_eq!(written.await, Ok((Some(1), None)));
+        let refused = app.table.transact(async |t| {
+            runs.fetch_add(1, Ordering::Relaxed);
+            t.put("a", 2_u32)?;
+            Err::<(), _>(Failure::Refusal(Lists::new()))
+        });
+        assert_eq!(refused.await, Err(Failure::Refusal(Lists::new())));
+        (app.table.read(["a", "z", "gone"]).await.unwrap(), runs.into_inner())
+    });
+    assert_eq!((view.get("a"), view.get("z"), runs), (Ok(Some(1_u32)), Ok(Some("one".to_owned())), 1));
+    assert_eq!(view.get::<u32>("gone"), Ok(None));
+    assert!(matches!(view.get::<u32>("z"), Err(Error::Encoding { .. })));
+    assert!(matches!(view.get::<u32>("unread"), Err(Error::Refused { .. })));
+}
+
+#[test]
+fn a_transaction_over_a_limit_writes_nothing_even_if_its_closure_goes_on() {
+    type Excess = fn(&mut Transaction) -> Result<(), Error>;
+    let excesses: [Excess; 3] = [
+        |t| t.put(vec![0; KEY_BYTES_MAX + 1], ()),
+        |t| t.put("b", Raw(vec![0; TRANSACTION_BYTES_MAX].into())),
+        |t| (0..TRANSACTION_KEYS_MAX).try_for_each(|key| t.delete(key.to_le_bytes())),
+    ];
+    let mut world = world(Ground::Model);
+    for excess in excesses {
+        let work = async move |t: &mut Transaction| t.put("a", ()).map(|()| drop(excess(t)));
+        let ended = world.on(1, move |app| async move { app.table.transact(work).await });
+        assert!(matches!(ended, Err(Error::TooLarge { .. })), "{ended:?}");
+    }
+    assert_eq!(world.pranks().sent, 0);
+    assert_eq!(world.read(1, 0..KEYS).unwrap().into_values().flatten().count(), 0);
+}
+
+#[test]
+fn options_that_contradict_each_other_are_refused() {
+    let world = world(Ground::Model);
+    let process = world.sim.process(1).unwrap();
+    let refusal = |config| {
+        let route = Box::new(world.model.route(&process));
+        Table::start(route, std::sync::Arc::new(process.clock()), config).unwrap_err().to_string()
+    };
+    assert!(refusal(TableConfig::default().lock_timeout(10 * SECOND)).contains("lock_timeout"));
+    assert!(refusal(TableConfig::default().outcome_retention(10 * SECOND)).contains("outcome_retention"));
+    assert!(refusal(TableConfig::default()).contains("tokio runtime"));
+}

@@ -1,0 +1,101 @@
+//! [`BoundedClock`]: a clock that is told how wrong it may be.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+
+use crate::time::millis;
+
+/// A [`Clock`] with a [bound](Clock::wall_bound), for machines whose time service states its greatest error, as chrony and PTP do. Give a
+/// clone to the host, and [`report`](Self::report) each new measurement.
+///
+/// Between two reports it counts by the monotonic clock, and the bound widens by the drift. It has none before the first report, once the
+/// error exceeds `error_max`, and while the wall clock is outside of it: then somebody has set that clock.
+///
+/// ```
+/// use std::time::Duration;
+/// use consensus_api::Clock;
+/// use node::SystemClock;
+/// use quorate_transactions::time::BoundedClock;
+///
+/// let clock = BoundedClock::new(SystemClock::new(), 200, Duration::from_secs(60));
+/// assert_eq!(clock.wall_bound(), None);
+/// clock.report(Duration::from_secs(1)); // what the time service says, now and every few seconds
+/// assert!(clock.wall_bound().is_some());
+/// ```
+#[derive(Clone)]
+pub struct BoundedClock {
+    clock: Arc<dyn Clock>,
+    drift_ppm_max: u32,
+    error_max: Duration,
+    report: Arc<Mutex<Option<Report>>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    /// The wall clock was read between these two, however long the thread was paused.
+    before: Time,
+    after: Time,
+    wall: LogTime,
+    error: Duration,
+}
+
+impl BoundedClock {
+    /// `drift_ppm_max`: how much faster or slower than true time the monotonic clock may run, in parts per million, the time service's own
+    /// corrections included.
+    pub fn new(clock: impl Clock, drift_ppm_max: u32, error_max: Duration) -> Self {
+        Self { clock: Arc::new(clock), drift_ppm_max, error_max, report: Arc::default() }
+    }
+
+    /// States that the wall clock is within `error` of the true time, now.
+    pub fn report(&self, error: Duration) {
+        let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
+        *self.last_report() = Some(Report { before, after, wall, error });
+    }
+
+    /// Takes back the last report, as when the time service says that it is not synchronised.
+    pub fn retract(&self) {
+        *self.last_report() = None;
+    }
+
+    fn last_report(&self) -> MutexGuard<'_, Option<Report>> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Clock for BoundedClock {
+    fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    fn wall(&self) -> LogTime {
+        self.clock.wall()
+    }
+
+    fn wall_bound(&self) -> Option<WallInterval> {
+        let report = (*self.last_report())?;
+        let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
+        let (least, most) = (before.since(report.after), after.since(report.before));
+        // A slow clock has counted less than has passed, so its error is a greater part of what it shows.
+        let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
+        let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;
+        let error = report.error.checked_add(drift).filter(|error| *error <= self.error_max)?;
+        // Wall clocks and durations are whole milliseconds here: one more on each side covers what was cut off.
+        let error = millis(error).saturating_add(1);
+        let earliest = LogTime(report.wall.0.saturating_add(millis(least)).saturating_sub(error));
+        let latest = LogTime(report.wall.0.saturating_add(millis(most)).saturating_add(error));
+        (earliest..=latest).contains(&wall).then_some(WallInterval { earliest, latest })
+    }
+
+    fn timer(&self) -> Box<dyn Timer> {
+        self.clock.timer()
+    }
+}
+
+impl fmt::Debug for BoundedClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("BoundedClock").field(&self.wall_bound()).finish()
+    }
+}

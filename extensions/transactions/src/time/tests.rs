@@ -1,0 +1,175 @@
+//! The clocks, on a clock that a test sets.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+use futures::FutureExt;
+use testkit::Random;
+
+use super::{BoundedClock, ClockAhead, HybridClock, HybridTime, IntervalClock};
+
+const NOON: u64 = 1_800_000_000_000;
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const AHEAD_MAX: Duration = Duration::from_secs(10);
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// The monotonic clock and the wall clock.
+#[derive(Clone)]
+struct Dial(Arc<Mutex<(Time, LogTime)>>);
+
+impl Dial {
+    fn new() -> Self {
+        Self(Arc::new(Mutex::new((Time::ZERO, LogTime(NOON)))))
+    }
+
+    fn set(&self, now: Duration, wall: u64) {
+        *self.0.lock().unwrap() = (Time::ZERO + now, LogTime(wall));
+    }
+}
+
+impl Clock for Dial {
+    fn now(&self) -> Time {
+        self.0.lock().unwrap().0
+    }
+
+    fn wall(&self) -> LogTime {
+        self.0.lock().unwrap().1
+    }
+
+    fn timer(&self) -> Box<dyn Timer> {
+        Box::new(self.clone())
+    }
+}
+
+impl Timer for Dial {
+    fn poll_until(&mut self, _: &mut Context<'_>, deadline: Time) -> Poll<()> {
+        if self.now() >= deadline { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// Five processes send each other their times, and receive them in any order. Returns each tick with the wall clock's true time.
+fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridTime, u64)> {
+    let (mut random, mut clocks) = (Random::new(seed), [HybridClock::default(); 5]);
+    let (mut under_way, mut ticks) = (Vec::new(), Vec::new());
+    for step in 0..500 {
+        let (clock, now) = (&mut clocks[random.below(5) as usize], NOON + step / 4);
+        let (wall, mut cause) = (wall(now, &mut random), clock.last());
+        if !under_way.is_empty() && random.one_in(2) {
+            let sent = under_way.swap_remove(random.below(under_way.len() as u64) as usize);
+            clock.observe(sent, wall, AHEAD_MAX).unwrap();
+            cause = cause.max(sent);
+        }
+        let time = clock.tick(wall);
+        assert!(time > cause, "seed {seed}: {time} is caused by {cause}");
+        under_way.push(time);
+        ticks.push((time, now));
+    }
+    ticks
+}
+
+#[test]
+fn an_effect_is_later_than_its_cause_and_near_the_wall_clocks() {
+    for seed in 0..20 {
+        let ticks = gossip(seed, |now, random| LogTime(now - 40 + random.below(81)));
+        assert!(ticks.iter().all(|(time, now)| time.wall().0.abs_diff(*now) <= 40), "seed {seed}");
+    }
+}
+
+#[test]
+fn without_a_wall_clock_it_is_a_lamport_clock() {
+    let ticks = gossip(1, |_, _| LogTime::ZERO);
+    assert!(ticks.iter().all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500));
+    // The converse does not hold: of two events that know nothing of each other, the later may have the lower time.
+    assert!(ticks.windows(2).any(|pair| pair[1].0 < pair[0].0));
+}
+
+#[test]
+fn moments_sort_as_their_parts_and_a_full_counter_carries() {
+    let mut clock = HybridClock::default();
+    let first = clock.tick(LogTime(NOON + 1));
+    assert_eq!((first.wall(), first.counter()), (LogTime(NOON + 1), 0), "no millisecond is lost");
+    let last = (0..u16::MAX).map(|_| clock.tick(LogTime(NOON))).last().unwrap();
+    assert_eq!((last.wall(), last.counter()), (LogTime(NOON + 1), u16::MAX));
+    assert_eq!(clock.tick(LogTime(NOON)), HybridTime::at(LogTime(NOON + 2)));
+    assert!(HybridTime::at(LogTime(u64::MAX)) > last && HybridTime::MAX.next() == HybridTime::MAX);
+}
+
+#[test]
+fn a_time_from_next_year_is_refused_and_leaves_no_trace() {
+    let (mut clock, wall) = (HybridClock::default(), LogTime(NOON));
+    let next_year = LogTime(NOON + YEAR.as_millis() as u64);
+    let time = clock.peek(next_year);
+    assert_eq!(clock.observe(time, wall, AHEAD_MAX), Err(ClockAhead { time, by: YEAR }));
+    assert_eq!(clock.tick(wall), HybridTime::at(wall));
+    assert!(clock.observe(HybridTime::at(LogTime(NOON + 10_001)), wall, AHEAD_MAX).is_err());
+    assert!(clock.observe(HybridTime::at(LogTime(NOON + 10_000)), wall, AHEAD_MAX).is_ok());
+}
+
+#[test]
+fn the_true_time_is_within_a_reported_bound_however_the_clock_drifts() {
+    let mut random = Random::new(1);
+    for _ in 0..2000 {
+        let (dial, error_us) = (Dial::new(), random.below(5_000));
+        let clock = BoundedClock::new(dial.clone(), 100_000, YEAR);
+        let (true_us, pace) = (NOON * 1000 + random.below(1000), [900, 1000, 1100][random.below(3) as usize]);
+        let wall_us = [true_us - error_us, true_us + error_us][random.below(2) as usize];
+        dial.set(Duration::ZERO, wall_us / 1000);
+        clock.report(Duration::from_micros(error_us));
+
+        let passed_us = random.below(3_000_000);
+        dial.set(Duration::from_nanos(passed_us * pace), (wall_us + passed_us) / 1000);
+        let WallInterval { earliest, latest } = clock.wall_bound().unwrap();
+        assert!((earliest..=latest).contains(&LogTime((true_us + passed_us) / 1000)));
+        assert!(latest.millis_since(earliest) <= 2 * (error_us + passed_us / 8) / 1000 + 4);
+    }
+}
+
+#[test]
+fn a_bound_is_never_guessed() {
+    let dial = Dial::new();
+    assert_eq!(IntervalClock::new(Arc::new(dial.clone())).now(), None);
+    let clock = BoundedClock::new(dial.clone(), 1000, ms(20));
+    assert_eq!(clock.wall_bound(), None, "before the first report");
+    clock.report(ms(5));
+    dial.set(ms(10_000), NOON + 10_000);
+    assert!(clock.wall_bound().is_some());
+    dial.set(ms(10_000), NOON + 10_100);
+    assert_eq!(clock.wall_bound(), None, "the wall clock was set");
+    dial.set(ms(16_000), NOON + 16_000);
+    assert_eq!(clock.wall_bound(), None, "the report is too old");
+    clock.report(ms(5));
+    assert!(clock.wall_bound().is_some());
+    clock.retract();
+    assert_eq!(clock.wall_bound(), None);
+    clock.report(Duration::MAX);
+    assert_eq!(clock.wall_bound(), None);
+}
+
+#[test]
+fn the_wait_ends_when_the_earliest_time_has_passed_the_moment_and_not_without_a_bound() {
+    let dial = Dial::new();
+    let bounded = BoundedClock::new(dial.clone(), 0, YEAR);
+    let clock = IntervalClock::new(Arc::new(bounded.clone()));
+    bounded.report(ms(6));
+    let moment = HybridTime::at(clock.now().unwrap().latest).next();
+    let mut wait = pin!(clock.wait_past(moment));
+    for passed in 0..=14 {
+        dial.set(ms(passed), NOON + passed);
+        assert_eq!(wait.as_mut().now_or_never(), None, "after {passed} ms");
+    }
+    dial.set(ms(15), NOON + 15);
+    assert_eq!(wait.now_or_never(), Some(()));
+
+    bounded.retract();
+    let mut wait = pin!(clock.wait_past(moment));
+    assert_eq!(wait.as_mut().now_or_never(), None);
+    dial.set(ms(1000), NOON + 1000);
+    bounded.report(ms(6));
+    assert_eq!(wait.now_or_never(), Some(()));
+}

@@ -1,0 +1,173 @@
+//! [`Transaction`]: what a closure reads and writes, until it is committed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{Payload, Time};
+
+use crate::coordinator::Coordinator;
+use crate::error::Error;
+use crate::protocol::{Access, Version, Write};
+use crate::route::Freshness;
+use crate::view::decode;
+
+/// The keys that one transaction may read or write.
+pub const TRANSACTION_KEYS_MAX: usize = 4096;
+/// What the keys of one transaction, the values that it writes and its result may take.
+pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
+/// The longest key. Every lock holds a copy of its transaction's first.
+pub const KEY_BYTES_MAX: usize = 1024;
+
+/// One run of a transaction's closure. It keeps the writes to itself, and notes what was read; nothing is locked before the commit.
+pub struct Transaction {
+    coordinator: Arc<Coordinator>,
+    freshness: Freshness,
+    deadline: Time,
+    first: Option<Bytes>,
+    touched: BTreeMap<Bytes, Touch>,
+    bytes: usize,
+    /// A read or write that failed. The run does not count then, whatever the closure makes of the error.
+    failure: Option<Error>,
+}
+
+#[derive(Default)]
+struct Touch {
+    read: Option<Version>,
+    write: Option<Write>,
+}
+
+/// What a run has done.
+pub(crate) struct Footprint {
+    pub(crate) first: Option<Bytes>,
+    pub(crate) accesses: Vec<Access>,
+    bytes: usize,
+}
+
+impl Transaction {
+    pub(crate) const fn new(coordinator: Arc<Coordinator>, freshness: Freshness, deadline: Time) -> Self {
+        Self {
+            coordinator,
+            freshness,
+            deadline,
+            first: None,
+            touched: BTreeMap::new(),
+            bytes: 0,
+            failure: None,
+        }
+    }
+
+    /// The value of a key: what this transaction has written, else what the table holds.
+    ///
+    /// # Errors
+    /// [`Error::Encoding`] if the value is no `V`. After any other error this run of the closure does not count: return it.
+    pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let value = self.value_of(&key).await;
+        decode(&key, self.noting(value)?)
+    }
+
+    /// Gives the key a value, if the transaction commits.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
+        let value = value.into_bytes().map_err(|problem| Error::of_key(key.as_ref(), problem));
+        let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
+        self.noting(written)
+    }
+
+    /// Takes the key's value away, if the transaction commits.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`]; the transaction does not commit then.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        let written = self.write(key.as_ref(), None);
+        self.noting(written)
+    }
+
+    fn noting<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
+    }
+
+    async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
+        match self.touch(key)? {
+            Touch { write: Some(Write(value)), .. } | Touch { read: Some(Version { value, .. }), .. } => {
+                return Ok(value.clone());
+            }
+            _ => {}
+        }
+        let version = self.coordinator.newest(key, self.freshness, self.deadline).await?;
+        Ok(self.touch(key)?.read.insert(version).value.clone())
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
+        let added = value.as_ref().map_or(0, Bytes::len);
+        let replaced = self.touch(&Bytes::copy_from_slice(key))?.write.replace(Write(value));
+        self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
+        check_bytes(self.bytes)
+    }
+
+    fn touch(&mut self, key: &Bytes) -> Result<&mut Touch, Error> {
+        if !self.touched.contains_key(key) {
+            check_key(key)?;
+            if self.touched.len() >= TRANSACTION_KEYS_MAX {
+                return Err(Error::TooLarge { max: TRANSACTION_KEYS_MAX, unit: "keys" });
+            }
+            self.bytes += key.len();
+            check_bytes(self.bytes)?;
+            self.first.get_or_insert_with(|| key.clone());
+        }
+        Ok(self.touched.entry(key.clone()).or_default())
+    }
+
+    pub(crate) fn into_footprint(self) -> Result<Footprint, Error> {
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+        let access = |(key, Touch { read, write })| Access {
+            key,
+            read: read.map(|version: Version| version.time),
+            write,
+        };
+        Ok(Footprint {
+            first: self.first,
+            accesses: self.touched.into_iter().map(access).collect(),
+            bytes: self.bytes,
+        })
+    }
+}
+
+impl Footprint {
+    pub(crate) fn writes(&self) -> bool {
+        self.accesses.iter().any(|access| access.write.is_some())
+    }
+
+    /// Whether there is room for the result beside it.
+    pub(crate) fn admit(&self, answer: &[u8]) -> Result<(), Error> {
+        check_bytes(self.bytes + answer.len())
+    }
+}
+
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
+    if key.len() > KEY_BYTES_MAX {
+        Err(Error::TooLarge { max: KEY_BYTES_MAX, unit: "bytes in a key" })
+    } else {
+        Ok(())
+    }
+}
+
+fn check_bytes(bytes: usize) -> Result<(), Error> {
+    if bytes > TRANSACTION_BYTES_MAX {
+        Err(Error::TooLarge { max: TRANSACTION_BYTES_MAX, unit: "bytes" })
+    } else {
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.touched.keys()).finish()
+    }
+}
