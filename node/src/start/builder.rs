@@ -253,6 +253,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         options.check(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
+        let initial_members = hosting.iter().fold(initial_members, |members, it| it.interned.members(members));
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let simulated = hosting.as_ref().and_then(|hosting| hosting.simulation_seed);
         let (incarnation, seed) =

@@ -3,14 +3,14 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{Form, Payload};
+use consensus_api::{Form, Membership, Payload};
 
 use crate::groups::post::Claim;
 use crate::options::Options;
 use crate::panics::lock;
 
-/// So many different options are shared. Groups with yet others have their own.
-const OPTIONS_MAX: usize = 64;
+/// So many different values of a kind are shared. Groups with yet others have their own.
+const SHARED_MAX: usize = 64;
 
 pub(crate) struct Hosting {
     pub(crate) claim: Claim,
@@ -23,18 +23,17 @@ pub(crate) struct Hosting {
 #[derive(Default)]
 pub(crate) struct Interned {
     options: Mutex<Vec<Arc<Options>>>,
+    members: Mutex<Vec<Membership>>,
     forms: Mutex<Vec<(TypeId, Arc<Form>)>>,
 }
 
 impl Interned {
     pub(crate) fn options(&self, options: &Options) -> Arc<Options> {
-        let mut known = lock(&self.options);
-        known.iter().find(|known| ***known == *options).cloned().unwrap_or_else(|| {
-            let new = Arc::new(options.clone());
-            known.truncate(OPTIONS_MAX);
-            known.push(new.clone());
-            new
-        })
+        intern(&self.options, Arc::new(options.clone()))
+    }
+
+    pub(crate) fn members(&self, members: Membership) -> Membership {
+        intern(&self.members, members)
     }
 
     pub(crate) fn form<C: Payload + 'static>(&self) -> Arc<Form> {
@@ -46,4 +45,14 @@ impl Interned {
             new
         })
     }
+}
+
+/// A clone of the known value that equals `new`.
+fn intern<T: Clone + PartialEq>(known: &Mutex<Vec<T>>, new: T) -> T {
+    let mut known = lock(known);
+    known.iter().find(|known| **known == new).cloned().unwrap_or_else(|| {
+        known.truncate(SHARED_MAX);
+        known.push(new.clone());
+        new
+    })
 }
