@@ -139,6 +139,12 @@ impl ElectionTimers {
         }
         (contact > self.leads_since).then_some(true)
     }
+
+    /// As [`hears`](Self::hears), for a member whose host may have pulsed since its last answer, until `contact`. A host outlives its
+    /// replicas, so pulses alone leave the question open.
+    pub fn hears_replica(&self, answered: Time, contact: Time) -> Option<bool> {
+        self.hears(answered).filter(|hears| *hears || self.is_long_ago(contact))
+    }
 }
 
 const MILLION: u32 = 1_000_000;

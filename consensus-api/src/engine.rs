@@ -86,7 +86,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
     /// Whether `member` has answered this leader within the shortest election timeout. `None` if this node does not lead, or has not led
-    /// for that long. The node refuses a change of members that would leave too few reachable ones. By default all are reachable, and
+    /// or been awake for that long. The node refuses a change of members that would leave too few reachable ones. By default all are reachable, and
     /// nothing is refused.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let _ = member;

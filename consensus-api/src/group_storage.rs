@@ -13,6 +13,9 @@ pub type LogRemoval = Pin<Box<dyn Future<Output = Result<(), StorageError>> + Se
 pub struct RecoveredGroups {
     /// The id of the storage as a whole. The log of [`GroupId::ZERO`] has the same.
     pub store: StoreId,
+    /// Whether this storage has ever taken the place of a damaged one, whose groups are unknown. The host then founds no group alone: that
+    /// might be one that it had before, and that goes on elsewhere.
+    pub is_substitute: bool,
     /// What recovery repaired, for the operator.
     pub notes: Vec<String>,
 }

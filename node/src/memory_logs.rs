@@ -28,7 +28,7 @@ impl GroupStorage for MemoryLogs {
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
         self.store = StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
-        Ok(RecoveredGroups { store: self.store, notes: Vec::new() })
+        Ok(RecoveredGroups { store: self.store, ..RecoveredGroups::default() })
     }
 
     fn groups(&self) -> Vec<GroupId> {

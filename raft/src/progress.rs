@@ -33,8 +33,10 @@ pub(crate) struct Peer {
     pub(crate) round: ReadRound,
     /// The newest read it was asked to confirm.
     pub(crate) asked: ReadRound,
-    /// When its last message came.
+    /// When its last message came, or the last pulse of its host.
     pub(crate) contact: UnhashedTime,
+    /// When its last message came.
+    pub(crate) answered: UnhashedTime,
     /// Its priority, as it reports.
     pub(crate) priority: u8,
     /// Since when it is removed; it gets messages until it knows.
@@ -70,6 +72,7 @@ impl Peer {
             round: ReadRound::default(),
             asked: ReadRound::default(),
             contact: UnhashedTime(now),
+            answered: UnhashedTime(now),
             priority: 0,
             leaving: None,
         }

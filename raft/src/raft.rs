@@ -189,7 +189,8 @@ impl Engine for Raft {
         if member == self.node {
             return Some(true);
         }
-        self.timers.hears(leading.peer(member)?.contact.0)
+        let peer = leading.peer(member)?;
+        self.timers.hears_replica(peer.answered.0, peer.contact.0)
     }
 
     fn may_rest(&self) -> bool {

@@ -188,7 +188,7 @@ impl Raft {
         let mut is_of_this_term = term == current;
         is_of_this_term |= mutated("raft/ack-of-another-term");
         let Some(peer) = leading.peer_mut(from).filter(|_| is_of_this_term) else { return false };
-        peer.contact = UnhashedTime(now);
+        (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
         if round > peer.round {
             peer.round = round.min(newest);
             self.answer_reads(effects);

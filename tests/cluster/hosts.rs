@@ -1,5 +1,7 @@
 //! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` has them in a simulator, under faults.
 
+use std::fs;
+use std::io::Write;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
@@ -7,8 +9,8 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorate::{
-    ApplyOn, Engine, Error, FileLog, FileLogs, GroupId, Host, HostConfig, LocalNetwork, MemoryLog,
-    MemoryLogs, Node, NodeConfig, ReadLevel, StartError, Tcp,
+    ApplyOn, Engine, Error, FileLog, FileLogConfig, FileLogs, GroupId, Host, HostConfig, LocalNetwork,
+    MemoryLog, MemoryLogs, Node, NodeConfig, ReadLevel, RecoveryMode, StartError, Tcp,
 };
 use tests::sum::Sum;
 use tests::wait_while;
@@ -93,6 +95,46 @@ pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
     }
     wait_while(|| hosts.iter().map(|host| host.status().leading).sum::<usize>() != 6).await;
     wait_while(|| hosts.iter().any(|host| host.resting(3) != Some(groups[2][0].status().generation))).await;
+}
+
+pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: Engine>() {
+    let hosts = local_hosts::<E>();
+    let members = group(&hosts, 1);
+    add(&members[0], 1).await;
+    let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
+    let (dead, third) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
+    dead.shutdown().await;
+    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    tokio::time::sleep(Duration::from_millis(1100)).await; // for its last answer to be long ago
+    let refusal = members[leader].remove(third.id()).await.unwrap_err().to_string();
+    assert!(refusal.contains(&format!("node {} does not answer", dead.id())), "{refusal}");
+    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    members[leader].remove(dead.id()).await.unwrap();
+}
+
+pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine>() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = || {
+        let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
+        let host =
+            Host::builder("shop", 1).storage(FileLogs::open_with_config(folder.path(), config).unwrap());
+        host.transport(LocalNetwork::new().transport(1)).engine::<E>().group_config(quick()).start().unwrap()
+    };
+    let host = start();
+    add(&host.group(7, [1], Sum(0)).start().unwrap(), 5).await;
+    host.shutdown().await;
+    for file in fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path()) {
+        if file.extension().is_some_and(|it| it == "wal") {
+            fs::OpenOptions::new().write(true).open(file).unwrap().write_all(&[7; 1 << 14]).unwrap();
+        }
+    }
+    // The group is not started in the run that finds the damage.
+    start().shutdown().await;
+    let node = start().group(7, [1], Sum(0)).start().unwrap();
+    let is_refused = || node.status().notes.iter().any(|note| note.contains("was damaged"));
+    wait_while(|| !is_refused() && node.status().commit.0 == 0).await;
+    assert!(is_refused(), "it has begun again without its data: {:?}", node.status());
 }
 
 pub(crate) async fn a_group_starts_once_and_again_after_it_has_stopped_or_was_removed<E: Engine>() {

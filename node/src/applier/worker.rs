@@ -160,13 +160,14 @@ impl<S: StateMachine> Worker<S> {
         self.placement.end(began, commands, || self.applier.machine().may_block());
         match applied {
             Ok(()) => {
-                feedback.push(self.progress());
                 let digest = self.applier.take_digest();
                 feedback.extend(digest.map(|(index, digest)| Feedback::Digest(index, digest)));
                 let version = self.applier.cluster_version();
                 if version != mem::replace(&mut self.version, version) {
                     feedback.push(Feedback::Version(version));
                 }
+                // Last: with this the replica may be idle, and a host may drop the channel of reports.
+                feedback.push(self.progress());
             }
             Err(failure) => {
                 self.failed = true;

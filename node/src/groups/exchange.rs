@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     pub(crate) frame_bytes_max: usize,
     pub(crate) cache_bytes_max: usize,
     pub(crate) apply_bytes_max: usize,
+    /// Its storage has taken the place of a damaged one.
+    pub(crate) is_substitute: bool,
 }
 
 #[derive(Default, Debug)]

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use consensus_api::{Arrival, Generation, NodeId, Time};
 
 use crate::message::peer_message;
@@ -15,6 +16,8 @@ const BYTES_MAX: usize = 64 << 20;
 const ALL_BYTES_MAX: usize = 512 << 20;
 /// A mailbox takes this much whatever the others hold.
 const BYTES_MIN: usize = 4 << 10;
+/// A head keeps its whole bundle in memory, which no limit counts. So the heads behind so many are copied.
+const SLICES_MAX: usize = 8;
 
 /// What a host wants of a replica, as bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +70,7 @@ fn cost(arrival: &Arrival) -> usize {
 impl Mailbox {
     /// Queues an arrival, if there is room. A replica that rests has nothing under way, and needs no news of connections. `all_bytes` counts
     /// for the whole host.
-    pub(crate) fn deliver(&self, arrival: Arrival, all_bytes: &AtomicUsize) {
+    pub(crate) fn deliver(&self, mut arrival: Arrival, all_bytes: &AtomicUsize) {
         let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
         let has_room = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
         let is_needed =
@@ -79,6 +82,11 @@ impl Mailbox {
         mail.bytes += bytes;
         let is_of_engine =
             matches!(&arrival, Arrival::Frame { frame, .. } if peer_message::is_of_engine_alone(frame));
+        if let Arrival::Frame { frame, .. } = &mut arrival
+            && mail.arrivals.len() >= SLICES_MAX
+        {
+            frame.head = Bytes::copy_from_slice(&frame.head);
+        }
         mail.arrivals.push_back(arrival);
         if is_of_engine && mail.unhurried > 0 {
             mail.unhurried -= 1;
@@ -142,8 +150,8 @@ impl Mailbox {
         lock(&self.mail).is_of_a_replica
     }
 
-    pub(crate) fn set_of_a_replica(&self) {
-        lock(&self.mail).is_of_a_replica = true;
+    pub(crate) fn of_a_replica() -> Self {
+        Self { mail: Mutex::new(Mail { is_of_a_replica: true, ..Mail::default() }), ..Self::default() }
     }
 
     pub(crate) fn take_notices(&self) -> Notices {

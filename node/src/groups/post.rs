@@ -29,7 +29,7 @@ pub(crate) struct Claim(pub(crate) Post);
 
 impl Claim {
     /// The error is the rest of a sentence about the group.
-    pub(crate) fn new(exchange: &Arc<Exchange>, group: GroupId) -> Result<Self, String> {
+    pub(crate) fn new(exchange: &Arc<Exchange>, group: GroupId, mailbox: Mailbox) -> Result<Self, String> {
         let mut mailboxes = lock(&exchange.mailboxes);
         if let Some(cause) = exchange.stopped.get() {
             return Err(format!("cannot start, because its host has stopped: {cause}"));
@@ -44,7 +44,7 @@ impl Claim {
                 "is in use on this host; await its `shutdown` first, or choose another number".to_owned()
             );
         };
-        Ok(Self(Post { exchange: exchange.clone(), mailbox: place.insert(Arc::default()).clone(), group }))
+        Ok(Self(Post { exchange: exchange.clone(), mailbox: place.insert(Arc::new(mailbox)).clone(), group }))
     }
 }
 

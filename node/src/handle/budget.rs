@@ -74,11 +74,15 @@ impl<T: Send + 'static> Budget<T> {
         is_taken
     }
 
-    /// Takes so many bytes for the first request that waits. If only the host lacks them, this budget queues there.
-    fn take_for_first(&self, bytes: usize) -> bool {
+    /// Takes so many bytes for the first request that waits. If the host has not `granted` them and lacks them, this budget queues there.
+    fn take_for_first(&self, bytes: usize, granted: &mut usize) -> bool {
         let Some(of_host) = &self.of_host else { return self.take(bytes) };
         if self.waits_for_host.load(SeqCst) || !self.take(bytes) {
             return false;
+        }
+        if let Some(left) = granted.checked_sub(bytes) {
+            *granted = left;
+            return true;
         }
         if of_host.take_or_queue(bytes, self.me.clone(), &self.waits_for_host) {
             return true;
@@ -102,7 +106,7 @@ impl<T: Send + 'static> Budget<T> {
         let number = queue.last_number;
         queue.waiting.insert(number, (bytes, request));
         self.queued.store(queue.waiting.len(), SeqCst);
-        self.serve(queue);
+        self.serve(queue, 0);
         Ok(WaitToken { budget: self.clone(), number })
     }
 
@@ -117,15 +121,15 @@ impl<T: Send + 'static> Budget<T> {
     fn release_own(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
         if self.queued.load(SeqCst) > 0 {
-            self.serve(self.lock());
+            self.serve(self.lock(), 0);
         }
     }
 
-    /// Hands waiting requests to the node, as far as there is room.
-    fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>) {
+    /// Hands waiting requests to the node, as far as there is room. Returns what is left of the bytes that the host has `granted`.
+    fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>, mut granted: usize) -> usize {
         let mut unsent = Vec::new();
         while let Some(next) = queue.waiting.first_entry()
-            && self.take_for_first(next.get().0)
+            && self.take_for_first(next.get().0, &mut granted)
         {
             // The node closes this budget before its channel.
             unsent.extend(self.requests.send(next.remove().1).err());
@@ -134,6 +138,7 @@ impl<T: Send + 'static> Budget<T> {
         self.queued.store(queue.waiting.len(), SeqCst);
         drop(queue);
         drop(unsent);
+        granted
     }
 
     /// From now on no request may wait. Returns those that did.
@@ -145,9 +150,10 @@ impl<T: Send + 'static> Budget<T> {
 }
 
 impl<T: Send + 'static> Waiting for Budget<T> {
-    fn retry(&self) {
+    fn grant(&self, bytes: usize) -> usize {
+        let queue = self.lock();
         self.waits_for_host.store(false, SeqCst);
-        self.serve(self.lock());
+        self.serve(queue, bytes)
     }
 }
 
@@ -162,7 +168,7 @@ impl<T: Send + 'static> Drop for WaitToken<T> {
         let mut queue = self.budget.lock();
         if let Some(taken_back) = queue.waiting.remove(&self.number) {
             // There may be room for the requests behind it.
-            self.budget.serve(queue);
+            self.budget.serve(queue, 0);
             drop(taken_back);
         }
     }
@@ -188,6 +194,25 @@ mod tests {
         assert!(!budget.try_take(1) && budget.try_take(0));
         budget.release(4);
         assert!(!budget.try_take(5) && budget.try_take(4));
+    }
+
+    #[test]
+    fn no_group_overtakes_one_that_waits_for_the_host() {
+        let of_host = Arc::new(HostBudget::new(10));
+        let [(large, _a, mut of_large), (small, _b, mut of_small)] =
+            [(); 2].map(|()| Budget::channel(10, Some(of_host.clone())));
+        assert!(small.try_take(6));
+        let _tokens = (large.wait(9, "large").unwrap(), small.wait(2, "small").unwrap());
+        small.release(3);
+        assert!(handed_in(&mut of_small).is_empty() && handed_in(&mut of_large).is_empty());
+        small.release(3);
+        assert_eq!((handed_in(&mut of_large), handed_in(&mut of_small)), (vec!["large"], vec![]));
+        large.release(9);
+        assert_eq!(handed_in(&mut of_small), ["small"]);
+        // What is granted for a request that was given up returns.
+        drop(large.wait(9, "given up").unwrap());
+        small.release(2);
+        assert!(small.try_take(10) && handed_in(&mut of_large).is_empty());
     }
 
     #[test]

@@ -10,16 +10,16 @@ use crate::panics::lock;
 pub(crate) struct HostBudget {
     bytes_max: usize,
     taken: AtomicUsize,
-    /// The groups whose first request waits for room here, in the order in which they came.
-    waiting: Mutex<VecDeque<Weak<dyn Waiting>>>,
+    /// The groups whose first request waits for room here, with its bytes, in the order in which they came.
+    waiting: Mutex<VecDeque<(usize, Weak<dyn Waiting>)>>,
     /// The length of `waiting`: see the same in a group's budget.
     queued: AtomicUsize,
 }
 
 /// A group with requests that wait.
 pub(crate) trait Waiting: Send + Sync {
-    /// It is no longer in the queue: it takes what there is, and queues again if that is not enough.
-    fn retry(&self);
+    /// It is no longer in the queue, and so many bytes were taken for it. Returns those that it no longer needs.
+    fn grant(&self, bytes: usize) -> usize;
 }
 
 impl HostBudget {
@@ -44,7 +44,7 @@ impl HostBudget {
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
-    /// Takes so many bytes, or queues the group and sets its flag.
+    /// Takes so many bytes if there is room and no group waits. Otherwise queues the group for them, and sets its flag.
     pub(crate) fn take_or_queue(
         &self,
         bytes: usize,
@@ -54,29 +54,27 @@ impl HostBudget {
         let mut waiting = lock(&self.waiting);
         // First, so that whoever frees room from now on looks at the queue.
         self.queued.store(waiting.len() + 1, SeqCst);
-        let is_taken = self.take(bytes);
+        let is_taken = waiting.is_empty() && self.take(bytes);
         if is_taken {
-            self.queued.store(waiting.len(), SeqCst);
+            self.queued.store(0, SeqCst);
         } else {
             is_queued.store(true, SeqCst);
-            waiting.push_back(group);
+            waiting.push_back((bytes, group));
         }
         is_taken
     }
 
-    /// Frees so many bytes, and gives each waiting group a turn while there is room. One that needs more queues again, behind the others.
+    /// Frees so many bytes, and grants the waiting groups theirs, in order, while there is room.
     pub(crate) fn release(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
-        for _ in 0..self.queued.load(SeqCst) {
+        while self.is_contended() {
             let mut waiting = lock(&self.waiting);
-            let (next, left) = (waiting.pop_front(), waiting.len());
-            self.queued.store(left, SeqCst);
+            // If there is no room, requests are under way, and their end leads here again.
+            let next = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
+            let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else { return };
+            self.queued.store(waiting.len(), SeqCst);
             drop(waiting);
-            next.and_then(|group| group.upgrade()).into_iter().for_each(|group| group.retry());
-            // It found no room, so requests are under way, and their end leads here again.
-            if self.queued.load(SeqCst) > left {
-                return;
-            }
+            self.taken.fetch_sub(group.upgrade().map_or(bytes, |group| group.grant(bytes)), SeqCst);
         }
     }
 }

@@ -170,7 +170,16 @@ fn start(
     let rests = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
     let rest_after = rests.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
     let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
-    let settings = Settings { node, timing, rest_after, frame_bytes_max, cache_bytes_max, apply_bytes_max };
+    let is_substitute = recovered.is_substitute;
+    let settings = Settings {
+        node,
+        timing,
+        rest_after,
+        frame_bytes_max,
+        cache_bytes_max,
+        apply_bytes_max,
+        is_substitute,
+    };
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let pool =
         |name, threads| Pool::new(name, if simulation_seed.is_some() { 0 } else { threads }, runtime.clone());

@@ -7,6 +7,7 @@ use consensus_api::{
     Arrival, Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError,
 };
 
+use crate::groups::mailbox::Mailbox;
 use crate::groups::post::Claim;
 use crate::host::Host;
 
@@ -20,7 +21,7 @@ impl<D, E> Host<D, E> {
         let group = number.into();
         let claim = match group {
             GroupId::ZERO => Err("cannot be a channel; choose another number".to_owned()),
-            _ => Claim::new(&self.shared.common.exchange, group),
+            _ => Claim::new(&self.shared.common.exchange, group, Mailbox::default()),
         };
         claim.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
     }

@@ -6,6 +6,7 @@ use std::fmt;
 use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
 
 use crate::groups::bundle::OVERHEAD_BYTES;
+use crate::groups::mailbox::Mailbox;
 use crate::groups::post::Claim;
 use crate::handle::Node;
 use crate::host::Host;
@@ -99,8 +100,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         if !joins {
             check_members(node, &members)?;
         }
-        let claim = Claim::new(exchange, group).map_err(|problem| StartError::Group { group, problem })?;
-        claim.0.mailbox.set_of_a_replica();
+        let claim = Claim::new(exchange, group, Mailbox::of_a_replica())
+            .map_err(|problem| StartError::Group { group, problem })?;
         let log = lock(&shared.common.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
         let post = claim.0.clone();
         let seed = shared.simulation.as_ref().map(|random| lock(random).roll());

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::groups::exchange::Exchange;
-use crate::groups::mailbox::Notices;
+use crate::groups::mailbox::{Mailbox, Notices};
 use crate::groups::post::Claim;
 use crate::host::common::Common;
 use crate::options::NodeConfig;
@@ -153,7 +153,7 @@ impl<D, E> Host<D, E> {
             let mut departure = pin!(exchange.departures.notified());
             departure.as_mut().enable();
             let running = lock(&exchange.mailboxes).get(&group).cloned();
-            match (Claim::new(exchange, group), running) {
+            match (Claim::new(exchange, group, Mailbox::default()), running) {
                 (Ok(claim), _) => break claim,
                 (Err(_), _) if exchange.stopped.get().is_some() => return Err(self.stopped()),
                 (Err(_), Some(mailbox)) if mailbox.is_of_a_replica() => {

@@ -95,6 +95,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.versions.forms.own_digest() ^ self.members.versions.own.machine
     }
 
+    /// Tells all members what this program reads, unless it has.
+    pub(crate) fn greet_all(&mut self, now: Time) {
+        self.cx.now = now;
+        self.members.versions.greet_all(self.engine.membership(), &mut self.cx);
+    }
+
     /// See [`Engine::hasten_election`].
     pub(crate) fn hasten_election(&mut self, now: Time, is_first: bool) {
         self.engine.hasten_election(now, is_first);

@@ -253,7 +253,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         options.check(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
-        let initial_members = hosting.iter().fold(initial_members, |members, it| it.interned.members(members));
+        let initial_members =
+            hosting.iter().fold(initial_members, |members, it| it.interned.members(members));
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let simulated = hosting.as_ref().and_then(|hosting| hosting.simulation_seed);
         let (incarnation, seed) =
@@ -267,6 +268,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let _within = span.entered();
         let mut recovered = storage.attach(&identity)?;
         identity.store = recovered.store;
+        let is_sole_founder = initial_members.voters().len() == 1;
+        recovered.is_substitute |= is_sole_founder && hosting.as_ref().is_some_and(Hosting::is_substitute);
         if by_default && recovered.outline == LogSummary::default() {
             tracing::info!("no engine was named, so this new log is one of {}: {NAME_ONE}", E::NAME);
         }
@@ -285,7 +288,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
         let mut snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
-        let bootstraps_alone = initial_members.voters().len() == 1 && !recovered.is_substitute;
+        let bootstraps_alone = is_sole_founder && !recovered.is_substitute;
         if bootstraps_alone && recovered.outline == LogSummary::default() {
             let begins = (&initial_members, &mut recovered.outline);
             snapshot = given_state::keep(&mut applier, &*snapshots, snapshot, begins, &fallback)

@@ -19,6 +19,13 @@ pub(crate) struct Hosting {
     pub(crate) simulation_seed: Option<u64>,
 }
 
+impl Hosting {
+    /// See [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
+    pub(crate) fn is_substitute(&self) -> bool {
+        self.claim.0.exchange.settings.is_substitute
+    }
+}
+
 /// What most groups have alike, kept once.
 #[derive(Default)]
 pub(crate) struct Interned {

@@ -37,8 +37,10 @@ pub(super) struct Peer {
     pub(super) round: ReadRound,
     /// Everything up to here is chosen, according to its disk.
     pub(super) remembered: Index,
-    /// When its last message came.
+    /// When its last message came, or the last pulse of its host.
     pub(super) contact: UnhashedTime,
+    /// When its last message came.
+    pub(super) answered: UnhashedTime,
     /// Set if it was removed: since when, and the chosen prefix with which it knows that.
     pub(super) leaving: Option<(UnhashedTime, Index)>,
 }
@@ -70,6 +72,7 @@ impl Peer {
             round: ReadRound::default(),
             remembered: Index::ZERO,
             contact: UnhashedTime(now),
+            answered: UnhashedTime(now),
             leaving: None,
         }
     }

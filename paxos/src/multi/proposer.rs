@@ -212,7 +212,7 @@ impl MultiPaxos {
         let State::Proposing(leading) = &self.state else { return };
         let (now, newest) = (self.timers.now, leading.reads.newest());
         if let Some(peer) = self.peer_mut(from) {
-            peer.contact = UnhashedTime(now);
+            (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
             peer.round = peer.round.max(round.min(newest));
             peer.knows(commit);
         }
@@ -222,7 +222,7 @@ impl MultiPaxos {
     pub(super) fn contact(&mut self, from: NodeId) {
         let now = self.timers.now;
         if let Some(peer) = self.peer_mut(from) {
-            peer.contact = UnhashedTime(now);
+            (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
         }
     }
 

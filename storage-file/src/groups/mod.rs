@@ -140,7 +140,11 @@ impl GroupStorage for FileLogs {
             shared.submit(id.selection(), &Batch::new(), Waiter::None);
         }
         self.is_attached = true;
-        Ok(RecoveredGroups { store: recovered.store, notes: recovered.notes })
+        Ok(RecoveredGroups {
+            store: recovered.store,
+            is_substitute: recovered.is_substitute,
+            notes: recovered.notes,
+        })
     }
 
     fn groups(&self) -> Vec<GroupId> {

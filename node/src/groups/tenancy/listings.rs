@@ -48,6 +48,7 @@ impl Tenancy {
         if program != replica.program() && replica.activity() == Activity::Listening {
             // The others must learn what this program reads before they propose anything.
             replica.set_activity(Activity::Awake);
+            replica.greet_all(now);
         }
     }
 

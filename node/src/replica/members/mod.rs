@@ -64,9 +64,10 @@ impl<O> Members<O> {
 
     pub(crate) fn pack(self) -> PackedMembers {
         let Self { admin, peers, stores, removal, initial_state, bootstrap: _, versions } = self;
+        let known = peers.known.clone();
         let (peers, stores) =
             ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));
-        PackedMembers { admin, peers, stores, removal, initial_state, versions }
+        PackedMembers { admin, peers, known, stores, removal, initial_state, versions }
     }
 
     /// A member reports its version and the digest of its form, and may ask for this one's.
@@ -87,6 +88,7 @@ impl<O> Members<O> {
 pub(crate) struct PackedMembers {
     admin: AdminRequests,
     peers: Option<Box<TransportPeers>>,
+    known: Membership,
     stores: Option<Box<StoreGuard>>,
     removal: RemovalDetector,
     initial_state: InitialState,
@@ -95,8 +97,10 @@ pub(crate) struct PackedMembers {
 
 impl PackedMembers {
     pub(crate) fn unpack<O>(self, options: &Options) -> Members<O> {
-        let Self { admin, peers, stores, removal, initial_state, versions } = self;
-        let peers = peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
+        let Self { admin, peers, known, stores, removal, initial_state, versions } = self;
+        let mut peers =
+            peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
+        peers.known = known;
         let stores = stores.map(|stores| *stores).unwrap_or_default();
         Members { admin, peers, stores, removal, initial_state, bootstrap: None, versions }
     }

@@ -15,7 +15,8 @@ use crate::replica::outputs::Action;
 
 #[derive(Debug)]
 pub(crate) struct TransportPeers {
-    known: Membership,
+    /// The members that the transport was told of.
+    pub(crate) known: Membership,
     /// The newest members in the log when this node started, and their entry. Until it is known what was committed there, peers are dialled
     /// at these addresses: an engine that does not know yet could not ask them otherwise.
     logged: Option<(Index, Membership)>,
@@ -43,7 +44,7 @@ impl TransportPeers {
         self.leaving.is_empty()
     }
 
-    /// Whether one that is made anew would learn all that this one knows: the transport has told it nothing.
+    /// Whether one that is made anew would learn all that this one knows, but for `known`: the transport has told it nothing.
     pub(crate) fn is_blank(&self) -> bool {
         self.logged.is_none() && !self.discovery.has_addresses() && self.records.own.is_none()
     }

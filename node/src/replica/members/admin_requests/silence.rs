@@ -21,7 +21,7 @@ pub(crate) fn too_few_answer(engine: &impl Engine, next: &Membership) -> Option<
         return None;
     }
     if silent.iter().any(|voter| engine.hears(*voter).is_none()) {
-        return Some(AdminOutcome::NotTaken); // this node was elected only a moment ago
+        return Some(AdminOutcome::NotTaken); // this node was elected, or woken, only a moment ago
     }
     let (named, one) = (names(&silent), silent.len() == 1);
     let (node, does, it) = if one { ("node", "does", "it") } else { ("nodes", "do", "them") };
