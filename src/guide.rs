@@ -57,6 +57,8 @@ pages! {
     requests "requests",
     clients "clients",
     groups "groups",
+    partitions "partitions",
+    transactions "transactions",
     coordination "coordination",
     engines "engines",
     etcd "etcd",

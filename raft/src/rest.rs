@@ -51,7 +51,8 @@ impl Raft {
                     let round = leading.reads.newest();
                     leading.peer_mut(member).into_iter().for_each(|peer| peer.round = round);
                 }
-                if let Some(peer) = leading.peer_mut(member) {
+                // A member that lags may have no replica on its host. It would keep the group awake for ever.
+                if let Some(peer) = leading.peer_mut(member).filter(|peer| peer.matched == self.log.last()) {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }
             }

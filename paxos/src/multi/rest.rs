@@ -51,7 +51,10 @@ impl MultiPaxos {
                 self.timers.hear_pulse(at, (self.node, member), self.configurations.in_force());
             }
             State::Proposing(leading) => {
-                if let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == member) {
+                // A member that lags may have no replica on its host. It would keep the group awake for ever.
+                if let Some(peer) =
+                    leading.peers.iter_mut().find(|peer| peer.id == member && peer.commit >= self.commit)
+                {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }
             }

@@ -3,19 +3,18 @@
 //! No entry records it. So each initial member writes it down before it can vote, as the snapshot of entry 0, and continues with that,
 //! whatever it is given at its next start. A new member does not get the log until the first entries are in a snapshot, too.
 
-use std::collections::BTreeMap;
-
 use consensus_api::{Index, Membership, NodeId, SnapshotMark};
 
 use crate::message::peer_message::{GivenState, PeerMessage};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
+use crate::small_map::SmallMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct InitialState {
     /// The states given to this node and to others. Unknown ones are not compared.
     given: Option<GivenState>,
-    others: BTreeMap<NodeId, GivenState>,
+    others: SmallMap<NodeId, GivenState>,
     /// The members with their disks, once this node has bootstrapped a cluster with them.
     initial: Membership,
     saved: Saved,
@@ -46,12 +45,12 @@ impl InitialState {
     /// The initial members that were given another state than this one.
     pub(crate) fn given_another(&self, initial: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let Some(given) = self.given else { return Vec::new() };
-        initial.filter(|member| self.others.get(member).is_some_and(|state| *state != given)).collect()
+        initial.filter(|member| self.others.get(*member).is_some_and(|state| *state != given)).collect()
     }
 
     /// The member has another disk by now, and must report again what it was given.
     pub(crate) fn forget(&mut self, member: NodeId) {
-        self.others.remove(&member);
+        self.others.remove(member);
     }
 
     fn has_state(&self) -> bool {
