@@ -22,7 +22,7 @@ pub(crate) fn attach(
     let RecoveredLog { logs, segments, spares, last, notes } = recovery;
     if logs.is_shared() && !takes_groups {
         let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
-        let remedy = "open it with `FileLogs`, and start a `Host` on it";
+        let remedy = "open it with FileLogs, and start a Host on it";
         return Err(StorageError::Foreign {
             path: folder.path().to_owned(),
             field: "a host",

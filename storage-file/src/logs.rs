@@ -84,13 +84,14 @@ impl Logs {
         for section in sections(parts) {
             let id =
                 if let Some(Part::Log(LogOp::Select(id))) = section.first() { *id } else { LogId::FIRST };
-            let is_interrupted = self.last_put != id && !mutated("file/extent-over-another-group");
+            let mut adjoins = self.last_put == id;
+            adjoins |= mutated("file/extent-over-another-group");
             if section.iter().any(Part::has_entries) {
                 self.last_put = id;
             }
             // A later batch may have removed it.
             let Some(log) = self.get_mut(id) else { continue };
-            if is_interrupted {
+            if !adjoins {
                 log.extents.interrupt();
             }
             section.iter().for_each(|part| log.extents.take(part, body_at, segment));
@@ -140,7 +141,10 @@ impl Logs {
                 head.push(section);
             }
         }
-        if self.removals > 0 && !mutated("file/removals-forgotten") {
+        if mutated("file/removals-forgotten") {
+            return head;
+        }
+        if self.removals > 0 {
             let log_op = Some(LogOp::Remove { group: GroupId::ZERO, removals: self.removals });
             head.push(Section { log_op, ops: Vec::new() });
         }

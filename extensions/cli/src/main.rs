@@ -105,13 +105,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),
         Command::Members => {
             let members = admin.members().await.map_err(|error| error.to_string())?;
-            let text = if options.json {
-                format!("{}\n", members_json(&members, options))
-            } else {
-                options.group.map_or_else(String::new, |group| format!("Group {group}:\n"))
-                    + &status::list(&members)
-            };
-            Ok(print(&text)?)
+            Ok(show_members(&members, options)?)
         }
         Command::Snapshot => {
             let upto = admin.take_snapshot().await.map_err(Failure::of_change)?;
@@ -134,6 +128,14 @@ async fn run(options: &Options) -> Result<(), Failure> {
         }
         _ => change::make(&admin, options).await,
     }
+}
+
+fn show_members(members: &Membership, options: &Options) -> Result<(), String> {
+    if options.json {
+        return print(&format!("{}\n", members_json(members, options)));
+    }
+    let heading = options.group.map_or_else(String::new, |group| format!("Group {group}:\n"));
+    print(&(heading + &status::list(members)))
 }
 
 fn members_json(members: &Membership, options: &Options) -> serde_json::Value {

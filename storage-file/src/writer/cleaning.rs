@@ -60,7 +60,10 @@ impl Writer {
                 read_extent(&*self.folder, &extent)?.into_iter().for_each(|entry| batch.push(Op::Put(entry)));
             }
             if !batch.is_empty() {
-                let log_op = id.selection().filter(|_| !mutated("file/copied-to-group-0"));
+                let mut log_op = id.selection();
+                if mutated("file/copied-to-group-0") {
+                    log_op = None;
+                }
                 self.group.push(self.last_written, log_op, &batch, self.segment.seed);
             }
             if left == 0 {
@@ -80,7 +83,10 @@ impl Writer {
         // A segment that copies have begun is no reason for more copies: that might never end.
         let has_begun_one = !std::mem::replace(&mut self.cleaning.is_planned, true);
         self.cleaning.segments_of_copies += u64::from(has_begun_one);
-        if !self.group.is_done() && !mutated("file/copy-waits-for-room") {
+        if mutated("file/copy-waits-for-room") {
+            return;
+        }
+        if !self.group.is_done() {
             // A copy that waited for room would hold up the compactions that make some.
             self.group.clear();
             self.cleaning.logs.clear();

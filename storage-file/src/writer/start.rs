@@ -149,9 +149,9 @@ impl Writer {
         // If a snapshot has taken the place of missing segments, only the head of a new one records that.
         let mut is_whole = oldest <= last.oldest_needed;
         // A crash may have torn off its head. Then only older segments have the votes, and a new head must repeat them.
-        is_whole &= last.has_operations
-            || self.shared.logs().head().is_empty()
-            || mutated("file/segment-without-its-head");
+        let mut has_head = last.has_operations || self.shared.logs().head().is_empty();
+        has_head |= mutated("file/segment-without-its-head");
+        is_whole &= has_head;
         let replaces = self.replaces_safely()?;
         if is_whole && !replaces && self.is_resumable(last) {
             return self.resume(last);

@@ -43,7 +43,7 @@ fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
             let refusal =
                 open(&disk, quorate_storage_file::FileLogOptions { confirmed, ..INLINE }).unwrap_err();
             assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
-            let words = "belongs to a host with several groups, not a single node; open it with `FileLogs`";
+            let words = "belongs to a host with several groups, not a single node; open it with FileLogs";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }
         assert!(contents(&disk) == before);
