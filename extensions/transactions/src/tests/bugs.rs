@@ -63,8 +63,8 @@ fn each_seeded_bug_breaks_its_law() {
 #[test]
 #[ignore = "computes for long"]
 fn seeded_bugs_break_their_laws_on_real_partitions_too() {
-    assert_caught(Ground::Raft, ("tablet/open-moment-read", Law::Serializable, 0), 100);
-    assert_caught(Ground::MultiPaxos, ("tablet/commit-aborted", Law::Once, 0), 100);
+    assert_caught(Ground::Raft, ("tablet/open-moment-read", Law::Serializable, 1), 100);
+    assert_caught(Ground::MultiPaxos, ("tablet/commit-aborted", Law::Once, 4), 100);
 }
 
 #[test]
