@@ -51,6 +51,7 @@ fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
     for seed in seeds.clone() {
         let mut world = storm::<E>(seed, 20);
         assert_lawful(format_args!("seed {seed}"), world.finish());
+        println!("seed {seed} keeps all laws");
         let map = world.map(1);
         answered += world.history().answered();
         splits +=

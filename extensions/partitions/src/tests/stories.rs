@@ -391,3 +391,17 @@ pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
 fn a_split_forgets_nothing_wherever_the_power_fails() {
     power_fails_amid_splits(super::seeds(0..4));
 }
+
+#[test]
+#[ignore = "takes long"]
+fn hundreds_of_partitions_are_founded_and_spread_over_a_new_host() {
+    let mut world = World::new::<Raft>(18, Cast { first_hosts: 3, slots: Some(200), ..Cast::quiet(4) });
+    world.must(1, async |actor| actor.partitions.ready().await);
+    world.write_all(1);
+    world.must(1, async |Actor { partitions, .. }| {
+        partitions.add_host(4, "").await?;
+        partitions.run(&partitions.plan().await?).await
+    });
+    assert_lawful("Raft", world.finish());
+    assert_eq!(world.sim.app(4).unwrap().logs.groups().len(), 1 + 150);
+}
