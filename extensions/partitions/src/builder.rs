@@ -5,7 +5,7 @@ use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 
-use consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
+use consensus_api::{Engine, EngineName, GroupId, NodeId, OptionError, StartError};
 use node::{Choice, Host};
 use tokio::runtime::Handle;
 
@@ -28,6 +28,8 @@ use crate::timer::unless;
 const CHANNEL: u32 = u32::MAX - 1;
 /// The copies of a partition, unless more are asked for or there are fewer hosts.
 const COPIES: usize = 3;
+/// The engine in which every replica would drive a split, and none could be added.
+const LEADERLESS: EngineName = EngineName("paxos");
 
 impl<S: Partition> Partitions<S> {
     /// Begins the partitions of this host. Each starts as `S::default()`. They take the host's group 0, and those from
@@ -150,6 +152,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let core =
             core_tuning(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
         let core = if voters.contains(&id) { core.start() } else { core.join().start() }?.of_any_engine();
+        if core.status().engine == LEADERLESS {
+            let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
+            return Err(OptionError::new("engine", problem).into());
+        }
         let (replicas, kept, is_stopped) = Default::default();
         let site = Arc::new(Site { id, clock, config, core, latest, exchange, replicas, kept, is_stopped });
         let router = Arc::new(Router::new(site.clone()));

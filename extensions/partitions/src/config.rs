@@ -15,9 +15,9 @@ options! {
         change_deadline: Duration = [15 min] in [2 ms ..= 1_000_000 days],
         /// A host that does not answer within this time is passed over. Well above a round trip.
         probe_timeout: Duration = [500 ms] in [4 ms ..= 1 h],
-        /// A new group that has not begun after this time, and waits for a host that is silent, is founded anew without that host.
+        /// A new group that has not begun after this time, and waits for a host that is silent or does not run it, is founded anew without that host.
         founding_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
-        /// Moves and splits that this host drives at once.
+        /// Moves that this host drives at once, and as many splits.
         changes_max: usize = [4] in [1 ..= 1024],
         /// Bytes of a half that go into one command of its new group, or fewer if the group takes no command so large.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],

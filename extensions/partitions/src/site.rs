@@ -74,10 +74,19 @@ impl<S: Partition> Site<S> {
         self.exchange.probe(host, group).await.ok().map(|(_, presence)| presence)
     }
 
-    /// Those of these hosts that answer.
-    pub(crate) async fn living(&self, hosts: &[NodeId]) -> Vec<NodeId> {
-        let answers = join_all(hosts.iter().map(|host| self.presence_at(*host, GroupId::ZERO))).await;
-        hosts.iter().zip(answers).filter_map(|(host, answer)| answer.map(|_| *host)).collect()
+    /// Those of these hosts that answer, and whose presence in the group fulfils the condition.
+    pub(crate) async fn hosts_where(
+        &self,
+        hosts: &[NodeId],
+        group: GroupId,
+        holds: fn(Presence) -> bool,
+    ) -> Vec<NodeId> {
+        let answers = join_all(hosts.iter().map(|host| self.presence_at(*host, group))).await;
+        hosts
+            .iter()
+            .zip(answers)
+            .filter_map(|(host, answer)| answer.is_some_and(holds).then_some(*host))
+            .collect()
     }
 
     /// Carries out a request on this host's replica. One without a leader says so at once, for another may have one.

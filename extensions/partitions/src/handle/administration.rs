@@ -52,7 +52,8 @@ impl<S: Partition> Partitions<S> {
         let (site, at) = (self.site(), at.into());
         let map = self.current_map().await?;
         let placement = map.group_of(at.as_ref()).and_then(|group| map.placement(group));
-        let founders = site.living(placement.map_or(&[], |placement| placement.hosts())).await;
+        let founders =
+            site.hosts_where(placement.map_or(&[], Placement::hosts), GroupId::ZERO, |_| true).await;
         site.change(Change::Split { at: at.clone(), founders }).await?;
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }
@@ -95,7 +96,14 @@ impl<S: Partition> Partitions<S> {
     /// [`Error::Refused`] if the address is none, or another host's. After [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
         let address = self.site().exchange.check_address(address.as_ref())?;
-        self.change(Change::AddHost { host: host.into(), address }).await
+        // The addresses of the first hosts are not in the map, but its group has recorded them.
+        let (host, members) = (host.into(), self.site().core.status().membership);
+        if let Some(other) =
+            members.members().find(|other| *other != host && members.address(*other) == Some(&address))
+        {
+            return Err(Error::refused(format!("host {other} is at {address}; remove that one first")));
+        }
+        self.change(Change::AddHost { host, address }).await
     }
 
     /// Marks a host, dead or alive, as one that is to be emptied: it takes no new replicas, and the next [`plan`](Self::plan) moves away

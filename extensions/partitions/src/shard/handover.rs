@@ -23,12 +23,15 @@ pub(crate) enum Step {
     Take { parcel: Parcel, offset: u64, bytes: Bytes },
     /// This group has taken the half over, so it is dropped here.
     Release(GroupId),
+    /// Changes nothing, and is refused until the members have agreed on this version of the user's state machine.
+    Require(u32),
 }
 
 impl Step {
     pub(super) const fn version_needed(&self) -> u32 {
         match self {
             Self::Take { parcel, .. } => parcel.version,
+            Self::Require(version) => *version,
             _ => 0,
         }
     }
@@ -71,15 +74,15 @@ pub(super) struct Incoming {
 }
 
 impl<S: Partition> Shard<S> {
-    pub(super) fn step(&mut self, step: Step) -> Progress {
+    pub(super) fn step(&mut self, step: Step) -> Result<Progress, Failure> {
         match step {
-            Step::Mark => {}
+            Step::Mark | Step::Require(_) => {}
             Step::Open(span) => _ = self.span.get_or_insert(span),
-            Step::Seal { at, to } => return self.seal(&at, to),
+            Step::Seal { at, to } => return Ok(self.seal(&at, to)),
             Step::Take { parcel, offset, bytes } => return self.take(parcel, offset, bytes),
             Step::Release(group) => _ = self.outgoing.take_if(|(to, _)| *to == group),
         }
-        Progress::Done
+        Ok(Progress::Done)
     }
 
     fn seal(&mut self, at: &Key, to: GroupId) -> Progress {
@@ -108,13 +111,13 @@ impl<S: Partition> Shard<S> {
         Ok(Some((self.version, bytes.into())))
     }
 
-    fn take(&mut self, parcel: Parcel, offset: u64, bytes: Bytes) -> Progress {
+    fn take(&mut self, parcel: Parcel, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
         if self.span.is_some() {
-            return Progress::Done;
+            return Ok(Progress::Done);
         }
         let incoming = match &mut self.incoming {
             Some(incoming) if incoming.parcel == parcel => incoming,
-            _ if offset > 0 => return Progress::Wants(0),
+            _ if offset > 0 => return Ok(Progress::Wants(0)),
             other => other.insert(Incoming { parcel, pieces: Vec::new(), len: 0 }),
         };
         if offset == incoming.len {
@@ -122,25 +125,23 @@ impl<S: Partition> Shard<S> {
             incoming.pieces.push(bytes);
         }
         let held = incoming.len;
-        match self.incoming.take_if(|incoming| held >= incoming.parcel.len).map(|whole| self.open_with(whole))
-        {
-            None => Progress::Wants(held),
-            Some(Ok(())) => Progress::Done,
-            // The old group keeps the half, so a corrected program can still take it.
-            Some(Err(failure)) => Progress::Refused(format!("the half cannot be restored: {failure}")),
-        }
+        let whole = self.incoming.take_if(|incoming| held >= incoming.parcel.len);
+        whole.map_or(Ok(Progress::Wants(held)), |whole| self.open_with(whole))
     }
 
-    fn open_with(&mut self, Incoming { parcel, pieces, .. }: Incoming) -> Result<(), Failure> {
+    /// A restore that fails may succeed on another replica, so it stops this one: an answer would let the two differ.
+    fn open_with(&mut self, Incoming { parcel, pieces, .. }: Incoming) -> Result<Progress, Failure> {
         let bytes = pieces.concat();
         drop(pieces);
         if Parcel::of(parcel.span.clone(), parcel.version, &bytes) != parcel {
-            return Err(Failure("its pieces do not fit its checksum".to_owned()));
+            return Ok(Progress::Refused("the pieces of the half do not fit its checksum".to_owned()));
         }
         let mut state = (self.factory)();
-        state.restore_at(parcel.version, &mut bytes.reader())?;
+        let unusable =
+            |failure| Failure(format!("the keys {} of a split cannot be restored: {failure}", parcel.span));
+        state.restore_at(parcel.version, &mut bytes.reader()).map_err(unusable)?;
         state.version_agreed(self.version);
         (self.state, self.span) = (state, Some(parcel.span));
-        Ok(())
+        Ok(Progress::Done)
     }
 }

@@ -46,6 +46,10 @@ impl<S: Partition> Shard<S> {
         self.span.as_ref()
     }
 
+    pub(crate) const fn version(&self) -> u32 {
+        self.version
+    }
+
     pub(crate) fn answer(&self, question: Question<S::Query>) -> Reply<S::Answer> {
         let mut is_served = self.span().is_some_and(|span| question.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
@@ -66,7 +70,7 @@ impl<S: Partition> StateMachine for Shard<S> {
     fn try_apply(&mut self, at: ApplyContext, order: Self::Command) -> Result<Self::Response, Failure> {
         let command = match order.content {
             Content::Command(command) => command,
-            Content::Step(step) => return Ok(Reply::Step(self.step(step))),
+            Content::Step(step) => return self.step(step).map(Reply::Step),
         };
         let mut is_served = self.span().is_some_and(|span| span.contains_all(S::keys(&command)));
         is_served |= mutated("shard/writes-any-key");

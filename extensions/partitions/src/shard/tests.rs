@@ -110,16 +110,16 @@ fn the_heir_opens_with_the_half_whatever_pieces_come_in_whatever_order() {
 }
 
 #[test]
-fn a_half_that_is_damaged_or_cannot_be_restored_opens_nothing() {
+fn a_damaged_half_is_refused_and_one_that_cannot_be_restored_stops_the_replica() {
     let (_, bytes) = sealed().sealed_for(HEIR).unwrap().unwrap();
     let mut damaged = bytes.to_vec();
     damaged[4] ^= 2;
     let damaged = Step::Take { parcel: Parcel::of(upper(), 0, &bytes), offset: 0, bytes: damaged.into() };
     let mut heir = empty();
-    for wrong in [damaged, pieces(&bytes.slice(..4), 9).remove(0)] {
-        assert!(matches!(step(&mut heir, &wrong), Progress::Refused(_)));
-        assert_eq!(heir.span(), None);
-    }
+    assert!(matches!(step(&mut heir, &damaged), Progress::Refused(_)));
+    assert_eq!(heir.span(), None);
+    let unreadable = step_bytes(&pieces(&bytes.slice(..4), 9)[0]).and_then(Order::decode).unwrap();
+    assert!(empty().try_apply(AT, unreadable).unwrap_err().0.contains("cannot be restored"));
     assert_eq!(step(&mut heir, &pieces(&bytes, 9)[0]), Progress::Done);
 }
 

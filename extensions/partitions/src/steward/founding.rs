@@ -28,12 +28,12 @@ pub(super) async fn report<S: Partition>(site: &Site<S>, group: GroupId) -> Resu
 pub(super) async fn replace<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
     let map = site.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
-    let founders = site.living(placement.hosts()).await;
+    let founders = site.hosts_where(placement.hosts(), group, |it| it.runs && it.lacks_log.is_none()).await;
     if placement.founders().iter().all(|founder| founders.contains(founder)) {
         return Ok(());
     }
     if !placement.is_majority(&founders) {
-        return Err(Error::unavailable(format!("no majority of the hosts of group {group} answers")));
+        return Err(Error::unavailable(format!("no majority of the hosts of group {group} runs it")));
     }
     site.change(Change::Refound { group, founders }).await
 }

@@ -64,8 +64,15 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
         if steps.is_empty() {
             return report(site, &map, group, replica, &members).await;
         }
-        let step = first_possible(site, &map, group, steps).await?;
-        change(&map, group, replica, &members, step).await?;
+        loop {
+            let step = first_possible(site, &map, group, &steps).await?;
+            steps.retain(|other| *other != step);
+            match change(&map, group, replica, &members, step).await {
+                // A host that cannot be added, for its address perhaps, holds up no other change.
+                Err(Error::Refused { .. }) if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
+                outcome => break outcome?,
+            }
+        }
     }
     Ok(())
 }
@@ -92,10 +99,10 @@ async fn first_possible<S: Partition>(
     site: &Site<S>,
     map: &Map,
     group: GroupId,
-    steps: Vec<MemberStep>,
+    steps: &[MemberStep],
 ) -> Result<MemberStep, Error> {
     let mut awaited = Vec::new();
-    for step in steps {
+    for &step in steps {
         let host = match step {
             MemberStep::Add(_) if group == GroupId::ZERO => return Ok(step),
             MemberStep::Add(host) | MemberStep::Promote(host) => host,

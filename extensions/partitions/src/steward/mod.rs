@@ -48,6 +48,14 @@ enum Duty {
     Members(GroupId),
 }
 
+/// Each has a limit of its own: the keys of a sealed half are not served, so it must not wait behind moves.
+#[derive(Clone, Copy)]
+enum Queue {
+    Splits,
+    Moves,
+    Small,
+}
+
 impl Duty {
     /// The group whose leader has it.
     const fn led_by(self) -> GroupId {
@@ -57,9 +65,12 @@ impl Duty {
         }
     }
 
-    /// Whether it carries a partition's data.
-    fn is_large(self) -> bool {
-        matches!(self, Self::Split(_) | Self::Members(_)) && self.led_by() != GroupId::ZERO
+    const fn queue(self) -> Queue {
+        match self {
+            Self::Split(_) => Queue::Splits,
+            Self::Members(group) if group.0 != GroupId::ZERO.0 => Queue::Moves,
+            _ => Queue::Small,
+        }
     }
 
     /// All that the map has for the leaders of its groups.
@@ -185,12 +196,16 @@ impl<S: Partition> Steward<S> {
         let now = site.clock.now();
         let due = self.open.iter().filter(|(duty, due)| **due <= now && !self.running.contains(duty));
         let mut due: Vec<(Time, Duty)> = due.map(|(duty, due)| (*due, *duty)).collect();
-        due.sort_unstable();
-        let large = self.running.iter().filter(|duty| duty.is_large()).count();
-        let mut large_room = site.config.changes_max.saturating_sub(large);
-        let mut small_room = SMALL_DUTIES_MAX.saturating_sub(self.running.len() - large);
+        // A split that was tried may have sealed its half already.
+        due.sort_unstable_by_key(|&(due, duty)| {
+            (!matches!(duty, Duty::Split(_)) || due == Time::ZERO, due, duty)
+        });
+        let mut rooms = [site.config.changes_max, site.config.changes_max, SMALL_DUTIES_MAX];
+        for duty in &self.running {
+            rooms[duty.queue() as usize] -= 1;
+        }
         for (_, duty) in due {
-            let room = if duty.is_large() { &mut large_room } else { &mut small_room };
+            let room = &mut rooms[duty.queue() as usize];
             if *room > 0 && site.leads(duty.led_by()) {
                 *room -= 1;
                 self.running.insert(duty);

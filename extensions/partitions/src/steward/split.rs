@@ -10,6 +10,7 @@ use crate::map::{Map, Split};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::router::Router;
+use crate::shard::Shard;
 use crate::shard::handover::{Parcel, Progress, Step};
 use crate::shard::request::{Order, step_bytes};
 use crate::span::Span;
@@ -25,6 +26,12 @@ pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) 
     let split = partition.split.clone().filter(|split| map.stage(split.group) == Some(Stage::Opening));
     let Some(Split { at, group: heir }) = split else { return Ok(()) };
     let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
+    let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    // The upper half is still served while the heir cannot read it.
+    let version = replica.read(Shard::version).await?;
+    if version > 0 {
+        send_step(router, heir, &Step::Require(version)).await?;
+    }
     if take_step(site, group, Step::Seal { at, to: heir }).await? == Progress::Sealed {
         carry_over(router, group, heir, upper).await?;
         take_step(site, group, Step::Release(heir)).await?;
@@ -51,14 +58,8 @@ async fn carry_over<S: Partition>(
     // The first piece is empty: its answer says how far an earlier attempt has come.
     let (mut offset, mut piece) = (0, Bytes::new());
     while site.leads(group) {
-        let step = step_bytes(&Step::Take { parcel: parcel.clone(), offset, bytes: piece });
-        let step = step.map_err(Error::unreadable)?;
-        let order = Order::<S::Command>::decode(step.clone()).map_err(Error::unreadable)?;
-        let (map, deadline) = (site.latest.get(), site.after(site.config.request_deadline));
-        let Progress::Wants(next) = progress_of(router.ask(&map, heir, order, &step, deadline).await?)?
-        else {
-            return Ok(());
-        };
+        let step = Step::Take { parcel: parcel.clone(), offset, bytes: piece };
+        let Progress::Wants(next) = send_step(router, heir, &step).await? else { return Ok(()) };
         if mutated("steward/released-too-early") {
             return Ok(());
         }
@@ -66,4 +67,12 @@ async fn carry_over<S: Partition>(
         (offset, piece) = (next, bytes.slice(start..bytes.len().min(start + piece_bytes)));
     }
     Err(Error::unavailable("another host leads the group now"))
+}
+
+/// Has a group take a step, whether or not this host has a replica of it.
+async fn send_step<S: Partition>(router: &Router<S>, group: GroupId, step: &Step) -> Result<Progress, Error> {
+    let (site, bytes) = (&*router.site, step_bytes(step).map_err(Error::unreadable)?);
+    let order = Order::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
+    let (map, deadline) = (site.latest.get(), site.after(site.config.request_deadline));
+    progress_of(router.ask(&map, group, order, &bytes, deadline).await?)
 }

@@ -182,6 +182,12 @@ async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
     for at in ["i", "e"] {
         insist(async || operator.split(at).await).await;
     }
+    let has_recorded_it = || operator.site().core.status().membership.address(NodeId(1)).is_some();
+    while !has_recorded_it() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let taken = operator.add_host(5, &hosts[&1].2).await.unwrap_err().to_string();
+    assert!(taken.starts_with("host 1 is at"), "{taken}");
     insist(async || operator.add_host(5, &hosts[&5].2).await).await;
     insist(async || operator.drain(1).await).await;
     insist(async || operator.run(&operator.plan().await?).await).await;

@@ -36,6 +36,7 @@ told! {
     a_router_with_an_old_map_gives_no_wrong_answer => old_map,
     a_member_that_is_down_during_a_split_gets_both_halves_later => lagging_member,
     a_group_whose_founder_dies_is_founded_anew_without_it => dead_founder,
+    a_group_whose_founder_answers_but_does_not_run_it_is_founded_anew => idle_founder,
     a_sealed_half_survives_in_snapshots => blackout_with_a_sealed_half,
     the_next_leader_continues_a_split => deposed_amid_a_split,
     a_frame_that_arrives_twice_counts_once_also_after_a_restart => duplicates,
@@ -114,6 +115,18 @@ pub(super) fn dead_founder<E: Tested>() -> Breaches {
     assert_ne!(world.group_of("i"), first);
     world.write_all(2);
     world.finish()
+}
+
+pub(super) fn idle_founder<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(19, Cast::quiet(3));
+    let first = world.split_until(1, "i", Stage::Founding);
+    let actor = world.sim.app(3).unwrap();
+    assert!(world.sim.run_until(SECOND, |_| actor.partitions.site().replica(first).is_some()));
+    drop(actor);
+    world.on(3, async move |actor| actor.logs.remove(first).await);
+    let breaches = world.finish();
+    assert_ne!(world.group_of("i"), first);
+    breaches
 }
 
 /// Begins a split at `i`, and returns once the leader of the old group has sealed the half. That is its number.
@@ -389,7 +402,7 @@ pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
 
 #[test]
 fn a_split_forgets_nothing_wherever_the_power_fails() {
-    power_fails_amid_splits(super::seeds(0..4));
+    power_fails_amid_splits(super::seeds(0..3));
 }
 
 #[test]

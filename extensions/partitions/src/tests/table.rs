@@ -32,6 +32,11 @@ impl StateMachine for Table {
         position
     }
 
+    /// So that a new group has to agree on it before it takes a half.
+    fn machine_version(&self) -> u32 {
+        1
+    }
+
     snapshot_with_serde!(nonblocking);
 }
 
