@@ -39,7 +39,7 @@ mod tests {
         let source = |name| fs::read_to_string(folder.join(name)).expect("the source is there");
         let said = source("storage-file/src/copy_guard.rs")
             + &source("storage-file/src/segment.rs")
-            + &source("client/src/server.rs")
+            + &source("client/src/listener.rs")
             + &source("extensions/status-page/src/server.rs");
         for (code, option) in OPTIONS {
             assert!(said.contains(code), "nobody says {code}");

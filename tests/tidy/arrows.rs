@@ -50,7 +50,14 @@ const ARROWS: [(&str, &[&str], &[&str]); 16] = [
             "quorate-node",
             "quorate-client",
         ],
-        &["quorate-coordination", "quorate-discovery", "quorate-status-page"], // of the manual, and of the example kv
+        // Of the manual, and of the example kv.
+        &[
+            "quorate-coordination",
+            "quorate-discovery",
+            "quorate-partitions",
+            "quorate-status-page",
+            "quorate-transactions",
+        ],
     ),
 ];
 

@@ -164,7 +164,8 @@ impl Link {
 
     pub(crate) fn pulse(&mut self) -> Signal {
         self.sent += 1;
-        let wants_roll = self.mismatches > u8::from(self.trust == Trust::Vouched) && !mutated("host/no-roll");
+        let mut wants_roll = self.mismatches > u8::from(self.trust == Trust::Vouched);
+        wants_roll &= !mutated("host/no-roll");
         Signal::Pulse(Pulse { number: self.sent, echo: self.received, digest: self.led.digest, wants_roll })
     }
 
@@ -204,7 +205,9 @@ impl Link {
         // A roll ends before the next pulse, unless its end was lost.
         (self.received, self.heard_at, self.unnamed) = (pulse.number, now, None);
         let was_silent = self.trust == Trust::Silent;
-        if pulse.digest == self.followed.digest || mutated("host/any-pulse-vouches") {
+        let mut vouches = pulse.digest == self.followed.digest;
+        vouches |= mutated("host/any-pulse-vouches");
+        if vouches {
             (self.mismatches, self.vouched_at) = (0, now);
             self.set_trust(Trust::Vouched, out);
         } else {
@@ -233,7 +236,9 @@ impl Link {
 
     /// Notices silence. `timeout` is the shortest election timeout.
     pub(crate) fn pass(&mut self, now: Time, timeout: Duration, out: &mut Vec<Consequence>) {
-        if now.since(self.heard_at) >= timeout && !mutated("host/silence-unnoticed") {
+        let mut is_silent = now.since(self.heard_at) >= timeout;
+        is_silent &= !mutated("host/silence-unnoticed");
+        if is_silent {
             self.set_trust(Trust::Silent, out);
         } else if self.mismatches > 0
             && self.trust == Trust::Vouched

@@ -120,7 +120,9 @@ impl Tenancy {
         if self.lists || self.listed.is_some() {
             self.hear_pulses(replica);
         }
-        if notices.has(Notices::WAKE) && !mutated("host/leader-not-woken") {
+        let mut is_woken = notices.has(Notices::WAKE);
+        is_woken &= !mutated("host/leader-not-woken");
+        if is_woken {
             self.active_at = now;
         }
         if notices.has(Notices::COMPACT) {

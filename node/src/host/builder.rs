@@ -16,8 +16,8 @@ use crate::applier::pool::{Pool, Pools};
 use crate::groups::bundle::OVERHEAD_BYTES;
 use crate::groups::exchange::{Counts, Exchange, Peers, Settings};
 use crate::handle::host_budget::HostBudget;
-use crate::host::common::Common;
 use crate::host::config::HostConfig;
+use crate::host::host_state::HostState;
 use crate::host::storage::{AnyStorage, Erased};
 use crate::host::task::Task;
 use crate::host::{Host, Shared};
@@ -196,14 +196,14 @@ fn start(
         peers: Mutex::new(Peers::new(settings, Prng(random.roll()))),
         transport: Mutex::new(Some(transport)),
     });
-    let common = Arc::new(Common::new(exchange, storage));
-    recovered.notes.iter().for_each(|note| common.note(note));
+    let state = Arc::new(HostState::new(exchange, storage));
+    recovered.notes.iter().for_each(|note| state.note(note));
     let (running, ended) = watch::channel(());
-    runtime.spawn(Task::new(common.clone(), running).run().instrument(span.clone()));
+    runtime.spawn(Task::new(state.clone(), running).run().instrument(span.clone()));
     let simulation = simulation_seed.map(|_| Mutex::new(random));
     Ok(Shared {
         cluster: identity.cluster,
-        common,
+        state,
         group_config,
         simulation,
         interned: Arc::default(),

@@ -21,7 +21,7 @@ impl<D, E> Host<D, E> {
         let group = number.into();
         let claim = match group {
             GroupId::ZERO => Err("cannot be a channel; choose another number".to_owned()),
-            _ => Claim::new(&self.shared.common.exchange, group, Mailbox::default()),
+            _ => Claim::new(&self.shared.state.exchange, group, Mailbox::default()),
         };
         claim.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
     }

@@ -89,7 +89,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     {
         let Self { host, group, members, machine, config, engine_options, joins } = self;
         let (shared, node) = (&host.shared, host.id());
-        let exchange = &shared.common.exchange;
+        let exchange = &shared.state.exchange;
         let options = Options::from(config.clone());
         if options.timing != exchange.settings.timing {
             let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
@@ -102,7 +102,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         }
         let claim = Claim::new(exchange, group, Mailbox::of_a_replica())
             .map_err(|problem| StartError::Group { group, problem })?;
-        let log = lock(&shared.common.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
+        let log = lock(&shared.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
         let post = claim.0.clone();
         let seed = shared.simulation.as_ref().map(|random| lock(random).roll());
         let hosting = Hosting { claim, interned: shared.interned.clone(), simulation_seed: seed };

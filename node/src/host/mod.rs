@@ -2,9 +2,9 @@
 
 pub(crate) mod builder;
 pub(crate) mod channel;
-mod common;
 pub(crate) mod config;
 pub(crate) mod group;
+mod host_state;
 mod storage;
 mod task;
 
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use crate::groups::exchange::Exchange;
 use crate::groups::mailbox::{Mailbox, Notices};
 use crate::groups::post::Claim;
-use crate::host::common::Common;
+use crate::host::host_state::HostState;
 use crate::options::NodeConfig;
 use crate::panics::lock;
 use crate::start::hosting::Interned;
@@ -43,7 +43,7 @@ pub struct Host<D = (), E = D> {
 /// What the handles of a host share.
 struct Shared {
     cluster: ClusterName,
-    common: Arc<Common>,
+    state: Arc<HostState>,
     group_config: NodeConfig,
     /// Set in a simulation.
     simulation: Option<Mutex<Prng>>,
@@ -55,8 +55,8 @@ struct Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.common.is_abandoned.store(true, Release);
-        self.common.exchange.wake_task();
+        self.state.is_abandoned.store(true, Release);
+        self.state.exchange.wake_task();
     }
 }
 
@@ -80,7 +80,7 @@ pub struct HostStatus {
 
 impl<D, E> Host<D, E> {
     fn exchange(&self) -> &Arc<Exchange> {
-        &self.shared.common.exchange
+        &self.shared.state.exchange
     }
 
     /// The id of this process in all its groups.
@@ -100,7 +100,7 @@ impl<D, E> Host<D, E> {
 
     /// The groups that have a log here, whether or not they run, in ascending order. After a restart these are the ones to start.
     pub fn groups(&self) -> Vec<GroupId> {
-        lock(&self.shared.common.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
+        lock(&self.shared.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
     }
 
     /// Its state.
@@ -111,7 +111,7 @@ impl<D, E> Host<D, E> {
             leading: counts.leading.load(Relaxed),
             resting: counts.resting.load(Relaxed),
             connections: self.exchange().with_transport(|transport| transport.peers()).unwrap_or_default(),
-            notes: self.shared.common.notes(),
+            notes: self.shared.state.notes(),
             stopped: stopped.get().cloned(),
         }
     }
@@ -166,7 +166,7 @@ impl<D, E> Host<D, E> {
                 }
             }
         };
-        let removal = lock(&self.shared.common.storage).as_mut().map(|storage| storage.remove(group));
+        let removal = lock(&self.shared.state.storage).as_mut().map(|storage| storage.remove(group));
         drop(claim);
         let removed = removal.ok_or_else(|| self.stopped())?.await;
         removed.map_err(|_| Error::OutcomeUnknown {
@@ -177,7 +177,7 @@ impl<D, E> Host<D, E> {
     /// Shuts all groups down, each as [`Node::shutdown`](crate::Node::shutdown) does, and closes transport and storage. Afterwards the
     /// folder may be opened again.
     pub async fn shutdown(&self) {
-        self.shared.common.stop(SHUT_DOWN);
+        self.shared.state.stop(SHUT_DOWN);
         self.ended().await;
     }
 

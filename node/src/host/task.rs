@@ -17,7 +17,7 @@ use crate::driver::timer::DriverTimer;
 use crate::groups::bundle::{self, Item, Items};
 use crate::groups::link::{Consequence, Signal, Trust};
 use crate::groups::mailbox::{Mailbox, Notices};
-use crate::host::common::Common;
+use crate::host::host_state::HostState;
 use crate::panics::{lock, message};
 use crate::status::RUNTIME_GONE;
 
@@ -36,7 +36,7 @@ const UNUSED_TIMEOUTS: u32 = 10;
 type Mailboxes = BTreeMap<GroupId, Arc<Mailbox>>;
 
 pub(super) struct Task {
-    common: Arc<Common>,
+    state: Arc<HostState>,
     timer: DriverTimer,
     pulse_at: Time,
     /// The groups that are yet to be woken for a notice, and when the next ones are.
@@ -54,10 +54,10 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(common: Arc<Common>, running: watch::Sender<()>) -> Self {
+    pub(super) fn new(state: Arc<HostState>, running: watch::Sender<()>) -> Self {
         Self {
-            timer: DriverTimer::new(common.exchange.clock.timer()),
-            common,
+            timer: DriverTimer::new(state.exchange.clock.timer()),
+            state,
             pulse_at: Time::ZERO,
             sleepers: VecDeque::new(),
             wake_at: Time::ZERO,
@@ -71,28 +71,28 @@ impl Task {
     }
 
     pub(super) async fn run(mut self) {
-        let (common, exchange) = (self.common.clone(), self.common.exchange.clone());
+        let (state, exchange) = (self.state.clone(), self.state.exchange.clone());
         if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
-            common.stop(&format!(
+            state.stop(&format!(
                 "a part of its host panicked (storage, transport or clock): {}",
                 message(&*panic)
             ));
             self.stop_all();
             lock(&exchange.mailboxes).values().for_each(|mailbox| mailbox.wake());
-            poll_fn(|cx| common.poll_end(cx)).await;
+            poll_fn(|cx| state.poll_end(cx)).await;
         }
         // Closing a log waits for a sync.
         let (closed, closing) = oneshot::channel::<()>();
-        let parts = (lock(&exchange.transport).take(), lock(&common.storage).take());
+        let parts = (lock(&exchange.transport).take(), lock(&state.storage).take());
         exchange.pools.machines.run(move || drop((parts, closed)));
         let _ = closing.await;
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let common = self.common.clone();
-        let exchange = &*common.exchange;
+        let state = self.state.clone();
+        let exchange = &*state.exchange;
         self.timer.wakes(cx.waker());
-        if common.poll_end(cx).is_ready() {
+        if state.poll_end(cx).is_ready() {
             // The last words of the groups.
             self.flush(false);
             return Poll::Ready(());
@@ -137,8 +137,8 @@ impl Task {
         if self.arrivals.is_empty() {
             return;
         }
-        let (common, mut arrivals) = (self.common.clone(), std::mem::take(&mut self.arrivals));
-        let (mailboxes, bytes) = (lock(&common.exchange.mailboxes), &common.exchange.counts.mail_bytes);
+        let (state, mut arrivals) = (self.state.clone(), std::mem::take(&mut self.arrivals));
+        let (mailboxes, bytes) = (lock(&state.exchange.mailboxes), &state.exchange.counts.mail_bytes);
         let first = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
@@ -152,7 +152,7 @@ impl Task {
                 Arrival::Connected(peer) | Arrival::Unreachable(peer) => {
                     self.tell_of_connection(*peer, &arrival, &mailboxes);
                 }
-                Arrival::Refused { reason, .. } => common.note(reason),
+                Arrival::Refused { reason, .. } => state.note(reason),
                 _ => {}
             }
             first.into_iter().for_each(|first| first.deliver(arrival.clone(), bytes));
@@ -162,12 +162,12 @@ impl Task {
 
     /// Whether this peer answers pulses. A member on a host that does not gets heartbeats for as long as it sends anything.
     fn answers(&self, peer: NodeId) -> bool {
-        lock(&self.common.exchange.peers).link(peer).is_some_and(|link| link.answered_at.is_some())
+        lock(&self.state.exchange.peers).link(peer).is_some_and(|link| link.answered_at.is_some())
     }
 
     /// Tells the groups other than 0 that a peer is unreachable, or connected. If it pulses, they learn the latter once it vouches.
     fn tell_of_connection(&self, node: NodeId, arrival: &Arrival, mailboxes: &Mailboxes) {
-        let exchange = &self.common.exchange;
+        let exchange = &self.state.exchange;
         let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, Arrival::Unreachable(_)));
         let pulses = exchange.settings.rest_after.is_some();
         if peers.link(node).is_none() {
@@ -186,20 +186,21 @@ impl Task {
     }
 
     fn tell_others(&self, arrival: &Arrival, mailboxes: &Mailboxes) {
-        let bytes = &self.common.exchange.counts.mail_bytes;
+        let bytes = &self.state.exchange.counts.mail_bytes;
         mailboxes.range(GroupId(1)..).for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
     }
 
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
-        let common = self.common.clone();
-        let (exchange, answers) = (&common.exchange, self.answers(from));
+        let state = self.state.clone();
+        let (exchange, mut answers) = (&state.exchange, self.answers(from));
+        answers |= mutated("host/rests-towards-anybody");
         for item in Items::of(bundle) {
             match item {
                 // Frames for a group that does not run here are lost, which engines are safe under.
                 Ok(Item::Frame(group, frame)) => {
                     let Some(mailbox) = mailboxes.get(&group) else { continue };
                     self.frames = self.frames.saturating_add(u32::from(!frame.body.is_empty()));
-                    if !answers && !mutated("host/rests-towards-anybody") {
+                    if !answers {
                         mailbox.leave(Notices::WAKE);
                     }
                     mailbox.deliver(Arrival::Frame { from, frame }, &exchange.counts.mail_bytes);
@@ -208,13 +209,13 @@ impl Task {
                     self.hear(now, from, signal, mailboxes);
                 }
                 Ok(Item::Signal(_)) => {}
-                Err(error) => common.note(&format!("node {from} sent an invalid frame: {error}")),
+                Err(error) => state.note(&format!("node {from} sent an invalid frame: {error}")),
             }
         }
     }
 
     fn hear(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
-        let mut peers = lock(&self.common.exchange.peers);
+        let mut peers = lock(&self.state.exchange.peers);
         if peers.link(from).is_none() {
             peers.to(from);
         }
@@ -273,15 +274,15 @@ impl Task {
             return;
         }
         self.wake_at = now + STEP;
-        let mailboxes = lock(&self.common.exchange.mailboxes);
+        let mailboxes = lock(&self.state.exchange.mailboxes);
         let next = self.sleepers.drain(..WOKEN_MAX.min(self.sleepers.len()));
         next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_in_turn());
     }
 
     /// Sends each peer a pulse, and notices which are silent; but not while their pulses may be among arrivals that wait.
     fn pulse(&mut self, now: Time, has_backlog: bool) {
-        let common = self.common.clone();
-        let (exchange, timing) = (&common.exchange, common.exchange.settings.timing);
+        let state = self.state.clone();
+        let (exchange, timing) = (&state.exchange, state.exchange.settings.timing);
         self.pulse_at = now + timing.heartbeat;
         exchange.pools.machines.relieve();
         let sent = std::mem::take(&mut lock(&exchange.peers).frames_sent);
@@ -317,7 +318,7 @@ impl Task {
 
     /// Hands the bundles to the transport, unless they `may_wait` for a turn. Returns whether it refused some for now, and whether they wait.
     fn flush(&self, may_wait: bool) -> (bool, bool) {
-        let exchange = &self.common.exchange;
+        let exchange = &self.state.exchange;
         let mut peers = lock(&exchange.peers);
         if !peers.has_mail || may_wait {
             return (false, peers.has_mail);
@@ -333,22 +334,22 @@ impl Task {
     }
 
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
-        let (common, mut overdue) = (self.common.clone(), Vec::new());
-        let worked = lock(&common.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
-        if let Some(Err(error)) = worked.filter(|_| common.exchange.stopped.get().is_none()) {
-            common.stop(&format!("the log could not be written: {error}"));
+        let (state, mut overdue) = (self.state.clone(), Vec::new());
+        let worked = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
+        if let Some(Err(error)) = worked.filter(|_| state.exchange.stopped.get().is_none()) {
+            state.stop(&format!("the log could not be written: {error}"));
             self.stop_all();
         }
         if !overdue.is_empty() {
-            let mailboxes = lock(&common.exchange.mailboxes);
+            let mailboxes = lock(&state.exchange.mailboxes);
             overdue.into_iter().for_each(|group| self.notify(group, Notices::COMPACT, &mailboxes));
         }
     }
 
     fn stop_all(&mut self) {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
-            let common = self.common.clone();
-            let mailboxes = lock(&common.exchange.mailboxes);
+            let state = self.state.clone();
+            let mailboxes = lock(&state.exchange.mailboxes);
             mailboxes.keys().for_each(|group| self.notify(*group, Notices::STOP, &mailboxes));
         }
     }
@@ -357,9 +358,9 @@ impl Task {
 impl Drop for Task {
     /// Also if its runtime is gone: a handle that is kept must not keep the folder locked.
     fn drop(&mut self) {
-        let exchange = &self.common.exchange;
-        self.common.stop(RUNTIME_GONE);
-        let parts = (lock(&exchange.transport).take(), lock(&self.common.storage).take());
+        let exchange = &self.state.exchange;
+        self.state.stop(RUNTIME_GONE);
+        let parts = (lock(&exchange.transport).take(), lock(&self.state.storage).take());
         drop(parts);
         exchange.pools.machines.close();
         exchange.pools.snapshots.close();

@@ -60,9 +60,11 @@ impl Tenancy {
                 peer.link.answered_at.into_iter().for_each(|at| replica.hear_pulse(*node, at));
             }
         }
+        if mutated("host/pulses-not-heard") {
+            return;
+        }
         if let Some(listed) = self.listed.filter(|listed| listed.is_followed(&replica.standing()))
             && let Some(link) = peers.link(listed.generation.node)
-            && !mutated("host/pulses-not-heard")
         {
             replica.hear_pulse(listed.generation.node, link.vouched_at);
         }
@@ -77,8 +79,8 @@ impl Tenancy {
         let (post, leader) = (&self.claim.0, listed.generation.node);
         let mut peers = lock(&post.exchange.peers);
         let trust = peers.link(leader).map(|link| link.trust).unwrap_or_default();
-        let is_there = listed.is_followed(standing) && standing.commit == listed.commit
-            || mutated("host/rests-anywhere");
+        let mut is_there = listed.is_followed(standing) && standing.commit == listed.commit;
+        is_there |= mutated("host/rests-anywhere");
         if trust == Trust::Silent || trust == Trust::Vouched && is_there {
             self.wake_at = Time::MAX;
             return trust == Trust::Vouched;
@@ -122,7 +124,8 @@ impl Tenancy {
 
     /// Ends the listings of this leader.
     pub(crate) fn unlist(&mut self) {
-        if !std::mem::take(&mut self.lists) || mutated("host/listed-for-ever") {
+        self.lists &= !mutated("host/listed-for-ever");
+        if !std::mem::take(&mut self.lists) {
             return;
         }
         let post = &self.claim.0;

@@ -1,4 +1,4 @@
-//! [`Common`]: what the task and the handles of a host share.
+//! [`HostState`]: what the task and the handles of a host share.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use crate::panics::lock;
 use crate::replica::notes::Notes;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN};
 
-pub(super) struct Common {
+pub(super) struct HostState {
     pub(super) exchange: Arc<Exchange>,
     /// `None` once it is closed.
     pub(super) storage: Mutex<Option<AnyStorage>>,
@@ -19,7 +19,7 @@ pub(super) struct Common {
     pub(super) is_abandoned: AtomicBool,
 }
 
-impl Common {
+impl HostState {
     pub(super) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
         Self {
             exchange,
