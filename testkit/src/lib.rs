@@ -4,6 +4,7 @@
 //!   with faults. One seed gives one run, to the last byte; a failing one is replayed by its seed. A
 //!   [`Workload`](simulator::Workload) runs a state machine of yours on it.
 //! * [`hosts`]: processes with many groups on one disk, under the same faults. It runs the real host, and async code of yours on it.
+//! * [`groups`]: clients, operators and checkers for such processes.
 //! * [`checkers`]: one file per property. They check every step, and the whole history at the end.
 //! * [`protocol`]: a few engines without nodes. The test controls every packet, write and clock: for tests of a
 //!   protocol, incident by incident.
@@ -17,9 +18,11 @@
 //!
 //! # What a run proves, and what not
 //!
-//! It drives `node::Replica` and `node::Applier`, which is where all decisions are made. It does not run the driver or the
+//! [`simulator`] drives `node::Replica` and `node::Applier`, which is where all decisions are made. It does not run the driver or the
 //! sockets; those have tests of their own. Disks are a model that loses what was not acknowledged, and nothing else; or a
 //! [`Medium`](simulator::Medium) with a real log on it. Frames arrive unharmed or not at all.
+//!
+//! [`hosts`] runs the drivers, too, but no threads, and work takes no time in it.
 //!
 //! # Debugging a failing seed
 //!
@@ -30,12 +33,14 @@
 pub mod checkers;
 mod cluster;
 pub mod conformance;
+pub mod groups;
 pub mod hosts;
 pub mod linearizability;
 mod model;
 pub mod protocol;
 mod random;
 pub mod recording;
+mod shared;
 pub mod simulator;
 pub mod transcript;
 pub mod workbench;

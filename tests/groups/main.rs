@@ -3,4 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod files;
+#[cfg(any(feature = "raft", feature = "multi-paxos"))]
+mod incidents;
+mod options;
+mod seeds;
 mod simulator;

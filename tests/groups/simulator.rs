@@ -110,7 +110,7 @@ fn a_cut_has_one_direction_and_its_sender_is_told() {
     let mut sim = probes(Setup::new(2, 2));
     let sender = sim.app(1).unwrap();
     sim.cut(1, 2);
-    assert_eq!(exchange(&mut sim, 1, 2), []);
+    assert!(exchange(&mut sim, 1, 2).is_empty());
     sim.run_for(10 * SECOND);
     let (connected, unreachable) = (Arrival::Connected(NodeId(2)), Arrival::Unreachable(NodeId(2)));
     assert!(sender.arrivals.lock().unwrap().ends_with(&[connected.clone(), unreachable]));
@@ -129,7 +129,7 @@ fn a_paused_process_finds_its_frames_and_a_later_time() {
     });
     sim.run_for(SECOND / 2);
     sim.pause(2);
-    assert_eq!(exchange(&mut sim, 1, 2), []);
+    assert!(exchange(&mut sim, 1, 2).is_empty());
     let resumed = sim.now();
     sim.resume(2);
     sim.run_for(SECOND);
@@ -196,4 +196,16 @@ fn a_task_that_spins_fails_the_run() {
             tokio::task::yield_now().await;
         }
     });
+}
+
+#[test]
+fn the_digest_tells_runs_apart() {
+    let digest = |seed, number| {
+        let mut sim = probes(Setup::new(seed, 2));
+        sim.app(1).unwrap().send(2, [number].into_iter());
+        sim.run_for(SECOND);
+        sim.digest()
+    };
+    assert_eq!(digest(1, 7), digest(1, 7));
+    assert!(digest(1, 7) != digest(2, 7) && digest(1, 7) != digest(1, 8));
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -11,6 +10,9 @@ use consensus_api::{Frame, NodeId};
 
 /// The journal keeps the last so many lines.
 const JOURNAL_LINES_MAX: usize = 2000;
+
+/// Enough to tell two runs apart. Hashing whole snapshots would take most of a run's time.
+const HASHED_BODY_BYTES_MAX: usize = 256;
 
 /// Something that is due.
 pub(super) enum Event {
@@ -38,6 +40,8 @@ pub(super) enum Event {
         node: NodeId,
         life: u64,
     },
+    /// The faults of a disk end, unless it was struck again.
+    DiskRight(NodeId),
     /// A wall clock is set right.
     WallRight(NodeId),
     /// A fault ends that only has to be looked at again.
@@ -90,7 +94,8 @@ impl Agenda {
         self.now = slot.0;
         slot.hash(&mut self.trace);
         if let Event::Frame { from, to, frame } = &event {
-            (from, to, &frame.head, &frame.body).hash(&mut self.trace);
+            let body = &frame.body[..frame.body.len().min(HASHED_BODY_BYTES_MAX)];
+            (from, to, &frame.head, body, frame.len()).hash(&mut self.trace);
         }
         Some(event)
     }
@@ -119,25 +124,5 @@ impl Agenda {
 
     pub(super) fn digest(&self) -> u64 {
         self.trace.finish()
-    }
-}
-
-/// What the simulator shares with the tasks of its processes. All run in one thread, but tasks have to be `Send`.
-#[derive(Default, Debug)]
-pub(super) struct Shared<T>(Arc<Mutex<T>>);
-
-impl<T> Shared<T> {
-    pub(super) fn new(value: T) -> Self {
-        Self(Arc::new(Mutex::new(value)))
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<T> Clone for Shared<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }

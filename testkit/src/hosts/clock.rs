@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
-use super::agenda::{Agenda, Event, Shared, Slot};
+use super::agenda::{Agenda, Event, Slot};
 use super::executor::Turn;
 use crate::Random;
+use crate::shared::Shared;
 
 /// The true wall time at which every simulation begins.
 pub const WALL_START: LogTime = LogTime(1_800_000_000_000);
 const MILLION: u128 = 1_000_000;
 
 /// How wrong a machine's wall clock is, and how wrong it says that it may be.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Wall {
     pub(super) skew_millis: i64,
     pub(super) bound: Option<Duration>,

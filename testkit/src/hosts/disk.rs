@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
 
-use super::agenda::{Event, Shared};
-use super::process::Process;
+use super::agenda::Event;
+use super::process::{Condition, Process};
 use super::setup::draw;
 use crate::Random;
 use crate::cluster::DiskFault;
+use crate::shared::Shared;
 
 /// How often a storage looks for room on a disk that was struck. With a thread of its own it would do so unasked.
 const RETRY: Duration = Duration::from_millis(100);
@@ -48,19 +49,11 @@ pub trait Disk: 'static {
     fn calm(&mut self);
 }
 
-/// What the simulator has done to a disk.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Condition {
-    pub(super) stalled_until: Duration,
-    pub(super) is_struck: bool,
-}
-
 /// A storage whose shared work is done only after the disk's delay. Meanwhile the batches of several groups gather, and a crash loses them.
 /// A failure of that work ends the process.
 pub struct SlowStorage<S> {
     storage: S,
     process: Process,
-    condition: Shared<Condition>,
     delay: RangeInclusive<Duration>,
     chance: Random,
     bell: Arc<Bell>,
@@ -85,15 +78,10 @@ impl Wake for Bell {
 }
 
 impl<S> SlowStorage<S> {
-    pub(super) fn new(
-        storage: S,
-        process: Process,
-        condition: Shared<Condition>,
-        delay: RangeInclusive<Duration>,
-    ) -> Self {
+    pub(super) fn new(storage: S, process: Process, delay: RangeInclusive<Duration>) -> Self {
         let bell = Arc::new(Bell { has_rung: AtomicBool::new(true), task: Shared::default() });
         let chance = process.random("disk");
-        Self { storage, process, condition, delay, chance, bell, due: None, retry: Duration::ZERO }
+        Self { storage, process, delay, chance, bell, due: None, retry: Duration::ZERO }
     }
 
     fn ring_at(&self, at: Duration) {
@@ -129,7 +117,8 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
         if !self.bell.has_rung.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
-        let (now, Condition { stalled_until, is_struck }) = (self.process.now(), *self.condition.lock());
+        let (now, Condition { stalled_until, is_struck, .. }) =
+            (self.process.now(), *self.process.condition.lock());
         let due = self.due.unwrap_or_else(|| now + draw(&mut self.chance, &self.delay));
         // A stall is looked at again and again, for the calm may end it early.
         let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };

@@ -6,9 +6,8 @@ use std::panic;
 use std::sync::Once;
 use std::task::{Poll, Waker};
 
+use crate::shared::Shared;
 use tokio::runtime::{Builder, Handle, Runtime};
-
-use super::agenda::Shared;
 
 /// A process that reads its clock so often in one turn waits for time to pass, which it does not within a turn.
 const CLOCK_READS_MAX: u64 = 5_000_000;

@@ -6,10 +6,11 @@ use consensus_api::NodeId;
 
 use super::agenda::Event;
 use super::clock::Wall;
-use super::disk::Condition;
 use super::machine::{Doom, End};
+use super::process::Condition;
 use super::setup::{Weather, draw, draw_up_to};
 use super::simulation::Simulation;
+use crate::Random;
 use crate::cluster::DiskFault;
 
 /// A process that is to end amid a write ends after so long without one.
@@ -125,13 +126,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Causes a fault of a disk. Returns `false` if the disk does not support it.
     pub fn strike_disk(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
-        let node = node.into();
-        self.tell(format_args!("the disk of node {node} is struck: {fault:?}"));
-        let stream = self.chance.next();
-        let mut chance = self.chance.stream("disk", stream);
-        let machine = self.machine(node);
-        machine.condition.lock().is_struck = true;
-        machine.installation.strike(fault, &mut chance)
+        self.strike_until(node.into(), fault, Duration::MAX)
     }
 
     /// A disk finishes no write for so long.
@@ -176,9 +171,20 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let machine = self.machine(node);
         let Some(running) = &mut machine.running else { return };
         running.doom = Some(doom);
+        machine.condition.lock().is_doomed = true;
         machine.installation.let_power_fail_after(operations);
         let life = machine.lives;
         self.agenda.lock().plan_in(DOOM_WAIT_MAX, Event::Doom { node, life });
+    }
+
+    fn strike_until(&mut self, node: NodeId, fault: DiskFault, until: Duration) -> bool {
+        self.tell(format_args!("the disk of node {node} is struck: {fault:?}{}", until_when(until)));
+        self.agenda.lock().plan_at(until, Event::DiskRight(node));
+        let mut chance = Random::new(self.chance.next());
+        let machine = self.machine(node);
+        let mut condition = machine.condition.lock();
+        (condition.is_struck, condition.struck_until) = (true, condition.struck_until.max(until));
+        machine.installation.strike(fault, &mut chance)
     }
 
     fn pause_until(&mut self, node: NodeId, until: Duration) {
@@ -220,9 +226,14 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Causes one fault. If it strikes a single machine, then this one.
     pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
+        let duration = draw_up_to(&mut self.chance, self.setup.fault_duration_max);
+        self.inject_for(node, fault, duration);
+    }
+
+    /// As [`inject_at`](Self::inject_at), for so long.
+    pub fn inject_for(&mut self, node: impl Into<NodeId>, fault: Fault, duration: Duration) {
         self.agenda.lock().is_calm = false;
-        let (node, duration) = (node.into(), draw_up_to(&mut self.chance, self.setup.fault_duration_max));
-        let until = self.now() + duration;
+        let (node, until) = (node.into(), self.now().saturating_add(duration));
         match fault {
             Fault::Crash => self.bring_down(node, End::PowerLoss, duration),
             Fault::Kill => self.bring_down(node, End::Kill, duration),
@@ -234,9 +245,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             Fault::Storm => self.begin_storm(until),
             Fault::DiskError => {
                 let error = DISK_ERRORS[self.chance.below(DISK_ERRORS.len() as u64) as usize];
-                self.strike_disk(node, error);
+                self.strike_until(node, error, until);
             }
-            Fault::DiskFull => drop(self.strike_disk(node, DiskFault::StaysFull)),
+            Fault::DiskFull => drop(self.strike_until(node, DiskFault::StaysFull, until)),
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {
                 let most =

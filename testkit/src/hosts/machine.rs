@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use consensus_api::StorageError;
 
-use super::agenda::Shared;
 use super::clock::Wall;
-use super::disk::{Condition, Disk, SlowStorage};
+use super::disk::{Disk, SlowStorage};
 use super::executor::Executor;
 use super::network::SimulatedTransport;
-use super::process::Process;
+use super::process::{Condition, Process};
 use super::setup::Setup;
 use crate::Random;
 use crate::cluster::DiskFault;
+use crate::shared::Shared;
 
 /// Why a program could not start.
 pub type BootError = Box<dyn Error + Send + Sync>;
@@ -39,7 +39,6 @@ pub(super) trait Installation<A> {
         &mut self,
         process: Process,
         transport: SimulatedTransport,
-        condition: Shared<Condition>,
         setup: &Setup,
     ) -> Result<Starting<A>, StorageError>;
     fn let_power_fail_after(&mut self, operations: u64);
@@ -64,11 +63,9 @@ where
         &mut self,
         process: Process,
         transport: SimulatedTransport,
-        condition: Shared<Condition>,
         setup: &Setup,
     ) -> Result<Starting<A>, StorageError> {
-        let storage =
-            SlowStorage::new(self.disk.open()?, process.clone(), condition, setup.disk_delay.clone());
+        let storage = SlowStorage::new(self.disk.open()?, process.clone(), setup.disk_delay.clone());
         Ok(Box::pin((self.program)(Boot { process, storage, transport })))
     }
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport, TransportError};
 
-use super::agenda::{Agenda, Event, Shared};
+use super::agenda::{Agenda, Event};
 use super::setup::{Weather, draw, draw_up_to};
 use crate::Random;
+use crate::shared::Shared;
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Further frames to a process that takes none are lost.
@@ -61,6 +62,8 @@ pub(super) struct Network {
     pub(super) weather: Weather,
     /// Other weather, and when it ends.
     pub(super) storm: Option<(Weather, Duration)>,
+    /// When the last frame arrives that is late.
+    late_until: Duration,
     pub(super) traffic: Traffic,
     ports: BTreeMap<NodeId, Port>,
     links: BTreeMap<(NodeId, NodeId), Link>,
@@ -71,7 +74,7 @@ impl Network {
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
         let links = pairs.filter(|(from, to)| from != to).map(|pair| (pair, Link::default())).collect();
         let (ports, traffic) = (BTreeMap::new(), Traffic::default());
-        Self { agenda, chance, weather, storm: None, traffic, ports, links }
+        Self { agenda, chance, weather, storm: None, late_until: Duration::ZERO, traffic, ports, links }
     }
 
     fn now(&self) -> Duration {
@@ -120,10 +123,18 @@ impl Network {
         }
     }
 
+    pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.links.get(&(from, to)).is_some_and(|link| self.now() < link.cut_until)
+    }
+
+    pub(super) fn is_stormy(&self) -> bool {
+        let until = self.storm.as_ref().map_or(self.late_until, |(_, until)| self.late_until.max(*until));
+        self.now() < until || self.weather.lost_one_in != 0
+    }
+
     /// The life of the process that a frame would reach now.
     fn reaches(&self, from: NodeId, to: NodeId) -> Option<u64> {
-        let is_whole = self.links.get(&(from, to))?.cut_until <= self.now();
-        self.ports.get(&to).filter(|_| is_whole).map(|port| port.life)
+        self.ports.get(&to).filter(|_| !self.is_cut(from, to)).map(|port| port.life)
     }
 
     /// Tells a sender what has become of its connection.
@@ -175,6 +186,9 @@ impl Network {
         let copies = [chance.one_in(weather.late_one_in), true];
         for is_late in copies.into_iter().take(1 + usize::from(chance.one_in(weather.doubled_one_in))) {
             let lateness = if is_late { draw_up_to(chance, weather.lateness_max) } else { Duration::ZERO };
+            if is_late {
+                self.late_until = self.late_until.max(*busy_until + lateness);
+            }
             self.agenda
                 .lock()
                 .plan_at(*busy_until + lateness, Event::Frame { from, to, frame: frame.clone() });

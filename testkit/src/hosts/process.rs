@@ -8,9 +8,22 @@ use std::time::Duration;
 
 use consensus_api::{Clock, NodeId};
 
-use super::agenda::{Agenda, Shared};
+use super::agenda::Agenda;
 use super::clock::SimulatedClock;
 use crate::Random;
+use crate::shared::Shared;
+
+/// What the simulator has done to a machine's disk.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Condition {
+    pub(super) stalled_until: Duration,
+    /// Until then it has planned faults.
+    pub(super) struck_until: Duration,
+    /// It has had some during this life of the process.
+    pub(super) is_struck: bool,
+    /// It is to stop amid a write of this process.
+    pub(super) is_doomed: bool,
+}
 
 /// One life of a machine's process, from a start to the next crash. A clone is another handle.
 #[derive(Clone)]
@@ -20,6 +33,7 @@ pub struct Process {
     pub(super) chance: Random,
     pub(super) clock: SimulatedClock,
     pub(super) agenda: Shared<Agenda>,
+    pub(super) condition: Shared<Condition>,
     /// Why it ends after this turn.
     pub(super) exit: Shared<Option<String>>,
 }
@@ -63,6 +77,12 @@ impl Process {
     /// Whether the faults are over: see [`Simulation::calm`](super::Simulation::calm).
     pub fn is_calm(&self) -> bool {
         self.agenda.lock().is_calm
+    }
+
+    /// Whether its disk has had a fault in this life. If not, an error of the storage is a bug.
+    pub fn may_disk_fail(&self) -> bool {
+        let condition = self.condition.lock();
+        condition.is_struck || condition.is_doomed
     }
 
     /// Writes a line into the journal.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus_api::NodeId;
 use tokio::task::JoinHandle;
 
-use super::agenda::{Agenda, Event, Shared};
+use super::agenda::{Agenda, Event};
 use super::clock::SimulatedClock;
 use super::disk::Disk;
 use super::executor::Executor;
@@ -17,6 +17,7 @@ use super::network::{Network, SimulatedTransport, Traffic};
 use super::process::Process;
 use super::setup::{Setup, draw};
 use crate::Random;
+use crate::shared::Shared;
 
 /// How long a supervisor waits before it starts a process that has exited.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
@@ -113,7 +114,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.network.lock().traffic
     }
 
-    /// A hash of all that has happened: the time of each event, and the bytes of each frame. Equal seeds give equal digests.
+    /// A hash of all that has happened: the time of each event, and what each frame says. Equal seeds give equal digests.
     pub fn digest(&self) -> u64 {
         self.agenda.lock().digest()
     }
@@ -208,18 +209,20 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         }
         self.tell(format_args!("node {node} starts"));
         let (setup, agenda, network) = (self.setup.clone(), self.agenda.clone(), self.network.clone());
-        let machine = self.machine(node);
+        let (now, machine) = (self.now(), self.machine(node));
+        let struck_until = machine.condition.lock().struck_until;
+        machine.condition.lock().is_struck = now < struck_until;
         machine.lives += 1;
         let (life, turn) = (machine.lives, Shared::default());
         let mut chance = Random::new(setup.seed).stream("process", node.0).stream("life", life);
         let parts = (agenda.clone(), machine.wall.clone(), turn.clone());
         let clock = SimulatedClock::new(parts, setup.drift_ppm_max, &mut chance);
-        let process = Process { node, life, chance, clock, agenda, exit: Shared::default() };
+        let condition = machine.condition.clone();
+        let process = Process { node, life, chance, clock, agenda, condition, exit: Shared::default() };
         let (executor, app) = (Executor::new(turn), Shared::new(None));
         let within = executor.handle().enter();
         let transport = SimulatedTransport { network, node, life };
-        let starting =
-            machine.installation.boot(process.clone(), transport, machine.condition.clone(), &setup);
+        let starting = machine.installation.boot(process.clone(), transport, &setup);
         let (exits, started) = (process.clone(), app.clone());
         tokio::spawn(async move {
             match async { starting?.await }.await {
@@ -246,6 +249,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let machine = self.machine(node);
         machine.installation.end(end);
         machine.running = None;
+        machine.condition.lock().is_doomed = false;
         let after_life = machine.lives;
         if let Some(wait) = down_for {
             self.agenda.lock().plan_in(wait, Event::Start { node, after_life });
@@ -275,6 +279,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             Event::Probe { from, to } => self.network.lock().probe(from, to),
             Event::Start { node, after_life } if self.machine(node).lives == after_life => self.start(node),
             Event::Doom { node, life } if self.machine(node).lives == life => drop(self.meet_doom(node)),
+            Event::DiskRight(node) => {
+                let (now, machine) = (self.now(), self.machine(node));
+                if machine.condition.lock().struck_until <= now {
+                    machine.installation.calm();
+                }
+            }
             Event::WallRight(node) => {
                 let machine = self.machine(node);
                 *machine.wall.lock() = machine.usual_wall;

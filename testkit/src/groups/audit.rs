@@ -1,0 +1,221 @@
+//! [`Audited`]: a storage of groups beside a model of each of its logs. Whenever a log is opened, the two are compared.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::Arguments;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use consensus_api::{
+    Batch, Clock, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage, Recovered,
+    RecoveredGroups, Room, SnapshotStorage, StorageError, StoreId, Timer, WriteSeq,
+};
+
+use super::law::Law;
+use super::record::Record;
+use crate::cluster::Image;
+use crate::hosts::Process;
+use crate::shared::Shared;
+
+/// What the logs on one disk must hold.
+#[derive(Default)]
+pub(super) struct Accounts {
+    logs: BTreeMap<GroupId, Account>,
+    /// The ids of the logs whose removal was reported.
+    removed: BTreeSet<StoreId>,
+}
+
+#[derive(Default)]
+struct Account {
+    store: StoreId,
+    durable: Image,
+    pending: VecDeque<(WriteSeq, Batch)>,
+    /// Its removal has begun, so it may be gone.
+    is_doomed: bool,
+}
+
+impl Accounts {
+    /// Whether a group's log has reported this entry durable, or a snapshot that covers it.
+    pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
+        self.logs.get(&group).is_some_and(|Account { durable, .. }| {
+            let mark = durable.outline().snapshot.as_ref();
+            durable.entries().contains_key(&index) || mark.is_some_and(|mark| mark.index >= index)
+        })
+    }
+
+    /// The groups with a batch under way.
+    fn writing(&self) -> usize {
+        self.logs.values().filter(|log| log.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
+    }
+
+    /// A log was opened, and becomes the new account. Returns what is wrong with it.
+    fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
+        let known = self.logs.insert(group, Account { store, durable: found.clone(), ..Account::default() });
+        let Account { store: before, durable: mut expected, pending, is_doomed } = known.unwrap_or_default();
+        let empty = Image::default();
+        if self.removed.contains(&store) {
+            return Some(format!("has the id {store} of a log that was removed"));
+        }
+        if store != before && (is_doomed || expected.agrees_with(&empty)) {
+            return (!found.agrees_with(&empty)).then(|| format!("is new, and holds {:?}", found.outline()));
+        }
+        if store != before {
+            return Some(format!("had the id {before}, and has {store}"));
+        }
+        let (acknowledged, mut pending) = (expected.outline().clone(), pending.into_iter());
+        while !found.agrees_with(&expected) {
+            let Some((_, batch)) = pending.next() else {
+                return Some(format!("acknowledged {acknowledged:?}, and holds {:?}", found.outline()));
+            };
+            expected.write(batch);
+        }
+        None
+    }
+}
+
+/// The storage of one process, and what it needs to report to.
+pub(super) struct Audited<S> {
+    pub(super) storage: S,
+    pub(super) auditor: Auditor,
+}
+
+#[derive(Clone)]
+pub(super) struct Auditor {
+    pub(super) process: Process,
+    pub(super) record: Shared<Record>,
+    pub(super) accounts: Shared<Accounts>,
+}
+
+impl Auditor {
+    /// Something in this process has ended or failed, which only a fault of its disk excuses.
+    pub(super) fn excuse(&self, what: Arguments<'_>) {
+        self.process.tell(what);
+        if !self.process.may_disk_fail() {
+            self.record.lock().violate(Law::Survival, format_args!("node {} {what}", self.process.id()));
+        }
+    }
+
+    fn complain(&self, group: GroupId, what: &str) {
+        let what = format!("the log of node {} {what}", self.process.id());
+        self.record.lock().violate_all(group, [(Law::Disks, what)]);
+    }
+}
+
+impl<S: GroupStorage> GroupStorage for Audited<S> {
+    type Log = AuditedLog<S::Log>;
+
+    fn engine(&self) -> Result<Option<String>, StorageError> {
+        self.storage.engine()
+    }
+
+    fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
+        let recovered = self.storage.attach(identity)?;
+        let accounts = self.auditor.accounts.lock();
+        if accounts.writing() > 1 {
+            self.auditor.record.lock().count("ends amid batches of several groups");
+        }
+        for group in self.storage.groups().into_iter().filter(|group| !accounts.logs.contains_key(group)) {
+            self.auditor.complain(group, "was removed or never created, and is there");
+        }
+        Ok(recovered)
+    }
+
+    fn groups(&self) -> Vec<GroupId> {
+        self.storage.groups()
+    }
+
+    fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
+        // From here on it may exist.
+        self.auditor.accounts.lock().logs.entry(group).or_default();
+        let timer = self.auditor.process.clock().timer();
+        Ok(AuditedLog { log: self.storage.log(group)?, group, auditor: self.auditor.clone(), timer })
+    }
+
+    fn remove(&mut self, group: GroupId) -> LogRemoval {
+        let (accounts, removal) = (self.auditor.accounts.clone(), self.storage.remove(group));
+        accounts.lock().logs.entry(group).and_modify(|log| log.is_doomed = true);
+        Box::pin(async move {
+            removal.await?;
+            let mut accounts = accounts.lock();
+            if accounts.logs.get(&group).is_some_and(|log| log.is_doomed) {
+                let store = accounts.logs.remove(&group).map(|log| log.store);
+                accounts.removed.extend(store);
+            }
+            Ok(())
+        })
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+        let before = overdue.len();
+        let worked = self.storage.poll_work(cx, overdue);
+        worked.inspect_err(|error| self.auditor.excuse(format_args!("cannot write: {error}")))?;
+        if overdue.len() > before {
+            self.auditor.record.lock().count("compactions that a storage asked for");
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct AuditedLog<L> {
+    log: L,
+    group: GroupId,
+    auditor: Auditor,
+    /// For the end of a stall.
+    timer: Box<dyn Timer>,
+}
+
+impl<L: LogStorage> AuditedLog<L> {
+    fn with_account(&self, change: impl FnOnce(&mut Account)) {
+        self.auditor.accounts.lock().logs.get_mut(&self.group).map(change);
+    }
+
+    fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Auditor { process, record, .. } = &self.auditor;
+        let until = record.lock().place(self.group, process.id()).map(|place| place.stalled_until);
+        let left = until.unwrap_or_default().saturating_sub(process.now());
+        self.timer.poll_until(cx, process.clock().now() + left)
+    }
+}
+
+impl<L: LogStorage> LogStorage for AuditedLog<L> {
+    type Reader = L::Reader;
+
+    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
+        let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
+        let read = pin!(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
+        let Poll::Ready(entries) = read.poll(&mut Context::from_waker(Waker::noop())) else {
+            panic!("a log on a simulated disk works in the caller's thread, and waits for nothing")
+        };
+        let found = Image::of(recovered.outline.clone(), entries?);
+        let wrong = self.auditor.accounts.lock().compare(self.group, recovered.store, found);
+        wrong.into_iter().for_each(|what| self.auditor.complain(self.group, &what));
+        Ok(recovered)
+    }
+
+    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
+        self.with_account(|account| account.pending.push_back((seq, batch.clone())));
+        self.log.submit(seq, batch)
+    }
+
+    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        std::task::ready!(self.poll_stall(cx));
+        self.log.poll_durable(cx).map_ok(|durable| {
+            self.with_account(|account| {
+                let count = account.pending.partition_point(|(seq, _)| *seq <= durable);
+                account.pending.drain(..count).for_each(|(_, batch)| account.durable.write(batch));
+            });
+            durable
+        })
+    }
+
+    fn room(&self) -> Room {
+        self.log.room()
+    }
+
+    fn reader(&self) -> L::Reader {
+        self.log.reader()
+    }
+
+    fn snapshots(&self) -> Box<dyn SnapshotStorage> {
+        self.log.snapshots()
+    }
+}

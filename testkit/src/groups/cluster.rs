@@ -1,0 +1,245 @@
+//! [`Cluster`]: simulated hosts with their groups, under the eyes of the checkers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use consensus_api::{Engine, Error, GroupId, Index, NodeId, Role};
+use node::{Options, ReadLevel, Status};
+
+use super::audit::{Accounts, Auditor};
+use super::leadership::Leadership;
+use super::plan::Plan;
+use super::record::{Group, Record};
+use super::replacement::Replacement;
+use super::service::Service;
+use super::view::{Fitness, ReplicaView, Situation, View};
+use crate::hosts::{Boot, Disk, Health, Simulation, Task};
+use crate::shared::Shared;
+
+/// Hosts with groups on engine `E`. Time passes in its methods, which fail the run as soon as a [`Law`](super::Law) is broken.
+pub struct Cluster<E: Engine> {
+    /// For faults. Let time pass through the cluster, or the checkers see nothing.
+    pub simulation: Simulation<Service<E>>,
+    pub(super) plan: Plan,
+    pub(super) record: Shared<Record>,
+    /// The longest election timeout.
+    pub(super) timeout: Duration,
+    pub(super) leaderships: BTreeMap<GroupId, Leadership>,
+    views: BTreeMap<GroupId, View>,
+    /// The last one of each group.
+    pub(super) replacements: BTreeMap<GroupId, Replacement>,
+}
+
+impl<E: Engine> Cluster<E> {
+    /// Starts the plan's groups, with these options of the engine, on the disks that `disk` makes from seeds. It causes no fault.
+    pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
+        let record = Shared::new(Record::new(&plan));
+        let accounts: Vec<Shared<Accounts>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
+        let (seen, config) = (record.clone(), plan.config.clone());
+        let program = move |boot: Boot<D::Storage>| {
+            let (process, accounts) = (boot.process.clone(), accounts[boot.process.id().0 as usize].clone());
+            let auditor = Auditor { process, record: seen.clone(), accounts };
+            let (config, options) = (config.clone(), options.clone());
+            async move {
+                let booted = Service::boot(boot, auditor.clone(), config, options);
+                Ok(booted.inspect_err(|error| auditor.excuse(format_args!("cannot start: {error}")))?)
+            }
+        };
+        let simulation = Simulation::new(plan.setup.clone(), disk, program);
+        let timeout = Options::from(plan.config.clone()).timing.election_timeout_max;
+        let (leaderships, views, replacements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { simulation, plan, record, timeout, leaderships, views, replacements }
+    }
+
+    /// All groups.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.record.lock().groups.keys().copied().collect()
+    }
+
+    /// The hosts that are to run a replica of a group.
+    pub fn members(&self, group: impl Into<GroupId>) -> Vec<NodeId> {
+        self.record.lock().group(group.into()).places.keys().copied().collect()
+    }
+
+    /// What the running replicas of a group showed at the checkers' last look.
+    pub fn replicas(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, ReplicaView> {
+        self.views.get(&group.into()).map(|view| view.replicas.clone()).unwrap_or_default()
+    }
+
+    /// The leader of the highest generation at that look.
+    pub fn leader(&self, group: impl Into<GroupId>) -> Option<NodeId> {
+        let leaders =
+            self.views.get(&group.into())?.replicas.iter().filter(|(_, it)| it.role == Role::Leader);
+        leaders.max_by_key(|(_, it)| it.generation).map(|(node, _)| *node)
+    }
+
+    /// The status of a replica, if it runs.
+    pub fn status(&self, node: impl Into<NodeId>, group: impl Into<GroupId>) -> Option<Status> {
+        Some(self.simulation.app(node)?.replica(group.into())?.status())
+    }
+
+    /// Lets so much time pass.
+    pub fn run_for(&mut self, duration: Duration) {
+        self.run_until(duration, |_| false);
+    }
+
+    /// Lets time pass until `holds`, which is asked after each look, but for no longer than `limit`. Returns whether it holds.
+    pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
+        let end = self.simulation.now() + limit;
+        loop {
+            let left = end.saturating_sub(self.simulation.now());
+            self.simulation.run_for(left.min(self.plan.look_every));
+            self.look();
+            if holds(self) {
+                return true;
+            }
+            if left <= self.plan.look_every {
+                return false;
+            }
+        }
+    }
+
+    /// Begins a write at a replica. Its result is how long it took.
+    pub fn write(
+        &mut self,
+        node: impl Into<NodeId>,
+        group: impl Into<GroupId>,
+    ) -> Task<Result<Duration, Error>> {
+        let group = group.into();
+        self.simulation.spawn(node, move |service, process| async move {
+            let began = process.now();
+            service.write(group, 0).await.map(|()| process.now().saturating_sub(began))
+        })
+    }
+
+    /// Begins a read at a replica. The level must be a linearizable one.
+    pub fn read(
+        &mut self,
+        node: impl Into<NodeId>,
+        group: impl Into<GroupId>,
+        level: ReadLevel,
+    ) -> Task<Result<(), Error>> {
+        let group = group.into();
+        self.simulation.spawn(node, move |service, _| async move { service.read(group, level).await })
+    }
+
+    /// Lets time pass until a task is over. `None` if it has died, or is not over within [`Setup::patience`](crate::hosts::Setup::patience).
+    pub fn wait<T>(&mut self, task: Task<T>) -> Option<T> {
+        self.run_until(self.plan.setup.patience, |_| task.is_over());
+        task.take()
+    }
+
+    /// Fails the run if a law is broken.
+    pub(super) fn judge(&self) {
+        let breach = self.record.lock().breach.clone();
+        if let Some((law, what)) = breach {
+            self.simulation.fail(format_args!("{} violates \"{law}\": {what}", E::NAME));
+        }
+    }
+
+    /// Checks all groups, and starts the replicas that should run and do not.
+    fn look(&mut self) {
+        let simulation = &self.simulation;
+        let host = |node| (node, (simulation.health(node), simulation.app(node)));
+        let hosts: BTreeMap<_, _> = simulation.nodes().into_iter().map(host).collect();
+        for group in self.groups() {
+            let view = self.view(group, &hosts);
+            let new = || Leadership::new(E::CAPABILITIES, self.timeout, group != GroupId::ZERO);
+            let breaches = self.leaderships.entry(group).or_insert_with(new).check(&view);
+            self.record.lock().violate_all(group, breaches);
+            self.tell_changes(group, &view);
+            self.views.insert(group, view);
+        }
+        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.record));
+        self.judge();
+    }
+
+    fn view(&mut self, group: GroupId, hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>) -> View {
+        let now = self.simulation.now();
+        let (places, busy_at, is_unsettled) = {
+            let mut record = self.record.lock();
+            let Group { places, busy_at, is_changing, unfounded, .. } = record.group(group);
+            let before = self.views.get(&group).map(|view| &view.replicas);
+            unfounded.retain(|node| {
+                before.and_then(|all| all.get(node)).is_none_or(|it| it.commit == Index::ZERO)
+            });
+            (places.clone(), *busy_at, *is_changing || !unfounded.is_empty() || self.simulation.is_stormy())
+        };
+        let mut view = View {
+            now,
+            busy_at,
+            situation: Situation { is_unsettled, ..Situation::default() },
+            ..View::default()
+        };
+        for (node, place) in &places {
+            let (health, service) = &hosts[node];
+            let is_due = place.held_until <= now && *health != Health::Paused;
+            let replica = service.as_ref().and_then(|service| self.tend(service, group, is_due));
+            let fitness = match (health, service) {
+                (Health::Down | Health::Paused, _) => Fitness::Silent,
+                (Health::Well, Some(service)) if replica.is_some() && place.stalled_until <= now => {
+                    Fitness::Fit { life: service.process().life(), rests: service.rests }
+                }
+                (Health::Well, Some(service)) if replica.is_none() && !service.is_stopping(group) => {
+                    Fitness::Silent
+                }
+                _ => Fitness::Unsure,
+            };
+            view.situation.members.insert(*node, fitness);
+            view.replicas.extend(replica.map(|replica| (*node, replica)));
+            view.situation.cuts.extend(
+                places.keys().filter(|to| self.simulation.is_cut(*node, **to)).map(|to| (*node, *to)),
+            );
+        }
+        view
+    }
+
+    /// What a replica shows, if it runs. If it should and does not, it is started.
+    fn tend(&mut self, service: &Service<E>, group: GroupId, is_due: bool) -> Option<ReplicaView> {
+        let node = service.process().id();
+        if let Some(replica) = service.replica(group) {
+            let status = replica.watch();
+            let status = status.borrow();
+            let Some(cause) = &status.stopped else {
+                return Some(ReplicaView::of(&status, service.host().resting(group)));
+            };
+            service.auditor.excuse(format_args!("has stopped in group {group}: {cause}"));
+            service.replicas.lock().remove(&group);
+        }
+        if is_due {
+            self.simulation.spawn(node, move |service, process| async move {
+                if let Err(error) = service.start(group) {
+                    service.auditor.excuse(format_args!("cannot start group {group}: {error}"));
+                    process.exit(error);
+                }
+            });
+        }
+        None
+    }
+
+    fn tell_changes(&self, group: GroupId, view: &View) {
+        let before = self.views.get(&group);
+        for (node, replica) in &view.replicas {
+            let outline = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
+            let before = before.and_then(|view| view.replicas.get(node));
+            if before.map(outline) == Some(outline(replica)) {
+                continue;
+            }
+            let ReplicaView { role, generation, leader, commit, resting } = replica;
+            let (role, rests) = (role.as_str(), if resting.is_some() { ", and rests" } else { "" });
+            let leader = leader.map_or("nobody".to_owned(), |leader| leader.to_string());
+            let what = format!("is {role} at {generation} under {leader}, commit {commit}{rests}");
+            self.simulation.tell(format_args!("group {group}: node {node} {what}"));
+            if resting.is_some() {
+                self.record.lock().count("rests");
+            }
+        }
+    }
+}
+
+impl<E: Engine> fmt::Debug for Cluster<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").field("plan", &self.plan).finish_non_exhaustive()
+    }
+}

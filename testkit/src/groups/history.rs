@@ -1,0 +1,129 @@
+//! [`History`]: the commands that one group has applied, and what its clients were told.
+
+use std::collections::BTreeMap;
+
+use consensus_api::{GroupId, NodeId};
+
+use super::law::Law;
+use crate::cluster::{KEYS, Ledger};
+use crate::linearizability::{self, Call};
+
+type Breaches = Vec<(Law, String)>;
+
+/// Where a command was applied: its entry, and its place in that.
+pub(super) type Position = (u64, u32);
+
+/// What a client knows of its write.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outcome {
+    Unknown,
+    Refused,
+    Applied { at: Position, answered: u64 },
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    /// Each command, and the digest of the state after it, as the first replica applied them.
+    applied: Vec<(u64, u64)>,
+    /// When each write was asked for, and what became of it.
+    writes: BTreeMap<u64, (u64, Outcome)>,
+    reads: BTreeMap<u64, Vec<Call>>,
+}
+
+/// A command bears the number of its group.
+const fn group_of(command: u64) -> GroupId {
+    GroupId((command >> 24) as u32)
+}
+
+impl History {
+    /// A command that no other write has.
+    pub(super) fn begin_write(&mut self, group: GroupId, invoked: u64) -> u64 {
+        let command = u64::from(group.0) << 24 | self.writes.len() as u64;
+        self.writes.insert(command, (invoked, Outcome::Unknown));
+        command
+    }
+
+    pub(super) fn end_write(&mut self, command: u64, outcome: Outcome) {
+        self.writes.entry(command).and_modify(|write| write.1 = outcome);
+    }
+
+    pub(super) fn add_read(&mut self, key: u64, read: Call) {
+        self.reads.entry(key).or_default().push(read);
+    }
+
+    /// A replica has applied a command.
+    pub(super) fn check_apply(
+        &mut self,
+        (group, node): (GroupId, NodeId),
+        command: u64,
+        ledger: &Ledger,
+    ) -> Breaches {
+        if ledger.applied.len() == self.applied.len() + 1 {
+            self.applied.push((command, ledger.digest));
+        }
+        let mut breaches = self.check_state(node, ledger);
+        if group_of(command) != group {
+            breaches.push((
+                Law::Isolation,
+                format!("node {node} applies a command of group {}", group_of(command)),
+            ));
+        }
+        if ledger.doubled.contains(&command) {
+            breaches.push((Law::Agreement, format!("node {node} applies command {command} a second time")));
+        }
+        breaches
+    }
+
+    /// A replica has restored a snapshot.
+    pub(super) fn check_restore(&self, (group, node): (GroupId, NodeId), ledger: &Ledger) -> Breaches {
+        let other = ledger.applied.keys().map(|command| group_of(*command)).find(|of| *of != group);
+        let foreign =
+            other.map(|of| (Law::Isolation, format!("node {node} restores a snapshot of group {of}")));
+        foreign.into_iter().chain(self.check_state(node, ledger)).collect()
+    }
+
+    fn check_state(&self, node: NodeId, ledger: &Ledger) -> Breaches {
+        let count = ledger.applied.len();
+        let first = count.checked_sub(1).map(|last| self.applied.get(last));
+        match first {
+            Some(first) if first.is_none_or(|(_, digest)| *digest != ledger.digest) => {
+                let own = ledger.applied.iter().max_by_key(|(_, at)| **at);
+                let other = first.map(|(command, _)| command);
+                let what = format!(
+                    "after {count} commands node {node} has another state: it ends with {own:?}, not {other:?}"
+                );
+                vec![(Law::Agreement, what)]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Compares the answers with a state that holds all of them.
+    pub(super) fn check_answers(&self, ledger: &Ledger) -> Breaches {
+        let wrong = self.writes.iter().filter_map(|(command, (_, outcome))| {
+            let found = ledger.applied.get(command);
+            let is_right = match outcome {
+                Outcome::Unknown => true,
+                Outcome::Refused => found.is_none(),
+                Outcome::Applied { at, .. } => found == Some(at),
+            };
+            (!is_right)
+                .then(|| (Law::Answers, format!("command {command} was {outcome:?}, and is at {found:?}")))
+        });
+        wrong.collect()
+    }
+
+    pub(super) fn check_linearizability(&self) -> Breaches {
+        let mut calls = self.reads.clone();
+        for (command, (invoked, outcome)) in &self.writes {
+            let answered = match outcome {
+                Outcome::Refused => continue,
+                Outcome::Unknown => None,
+                Outcome::Applied { answered, .. } => Some(*answered),
+            };
+            calls.entry(command % KEYS).or_default().push(Call::write(*invoked, answered, *command));
+        }
+        let wrong = calls.iter().filter_map(|(key, calls)| Some((key, linearizability::check(calls).err()?)));
+        wrong.map(|(key, why)| (Law::Linearizability, format!("at key {key}, {why}"))).collect()
+    }
+}

@@ -1,0 +1,55 @@
+//! [`Machine`]: the state machine of every group. It is a ledger that shows each step to the checkers.
+
+use std::io::Read;
+
+use consensus_api::{ApplyContext, Failure, GroupId, NodeId, StateMachine};
+
+use super::audit::Accounts;
+use super::law::Law;
+use super::record::Record;
+use crate::cluster::Ledger;
+use crate::shared::Shared;
+
+pub(super) struct Machine {
+    pub(super) group: GroupId,
+    pub(super) node: NodeId,
+    pub(super) ledger: Ledger,
+    pub(super) record: Shared<Record>,
+    pub(super) accounts: Shared<Accounts>,
+}
+
+impl StateMachine for Machine {
+    type Command = <Ledger as StateMachine>::Command;
+    type Response = <Ledger as StateMachine>::Response;
+    type Snapshot = <Ledger as StateMachine>::Snapshot;
+
+    fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response {
+        let (group, node, number) = (self.group, self.node, command.0);
+        let response = self.ledger.apply(at, command);
+        let is_durable = self.accounts.lock().holds(group, at.index);
+        let mut record = self.record.lock();
+        let breaches = record.group(group).history.check_apply((group, node), number, &self.ledger);
+        let early =
+            || (Law::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
+        record.violate_all(group, breaches.into_iter().chain((!is_durable).then(early)));
+        response
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        self.record.lock().count("snapshots taken");
+        self.ledger.snapshot()
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.ledger.restore(from)?;
+        let mut record = self.record.lock();
+        record.count("snapshots restored");
+        let breaches = record.group(self.group).history.check_restore((self.group, self.node), &self.ledger);
+        record.violate_all(self.group, breaches);
+        Ok(())
+    }
+
+    fn may_block(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,190 @@
+//! What an operator, or bad luck, does to the groups of a [`Cluster`].
+
+use std::time::Duration;
+
+use consensus_api::{Engine, Error, GroupId, NodeId};
+
+use super::clients::absent;
+use super::cluster::Cluster;
+use super::plan::{GroupFault, draw_members};
+use super::replacement::{Goal, Replacement, Step};
+use crate::Random;
+use crate::hosts::{Health, Task};
+
+impl<E: Engine> Cluster<E> {
+    /// Founds a group. Its members start it at the next look.
+    pub fn found(&mut self, group: impl Into<GroupId>, members: Vec<NodeId>) {
+        let group = group.into();
+        self.simulation.tell(format_args!("group {group} is founded by {members:?}"));
+        self.record.lock().found(group, members);
+    }
+
+    /// Shuts a replica down, or drops its handle. It is started again after so long, or in the calm.
+    pub fn stop(
+        &mut self,
+        node: impl Into<NodeId>,
+        group: impl Into<GroupId>,
+        duration: Duration,
+        shuts_down: bool,
+    ) {
+        let (node, group) = (node.into(), group.into());
+        self.hold(node, group, duration);
+        self.simulation.spawn(node, move |service, _| async move {
+            if let Some(replica) = service.release(group).filter(|_| shuts_down) {
+                replica.shutdown().await;
+            }
+        });
+    }
+
+    /// A replica that is not running is not started for so long, or until the calm.
+    pub fn hold(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
+        let (node, group, until) =
+            (node.into(), group.into(), self.simulation.now().saturating_add(duration));
+        self.simulation.tell(format_args!("group {group}: node {node} is to stay away for {duration:?}"));
+        if let Some(place) = self.record.lock().place(group, node) {
+            place.held_until = until;
+        }
+        self.disturb(group);
+    }
+
+    /// The log of one replica reports nothing for so long.
+    pub fn stall(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
+        let (node, group, until) = (node.into(), group.into(), self.simulation.now() + duration);
+        self.simulation.tell(format_args!("group {group}: the log of node {node} stalls for {duration:?}"));
+        if let Some(place) = self.record.lock().place(group, node) {
+            place.stalled_until = until;
+        }
+    }
+
+    /// Kills a process, and starts it as one that knows pulses, or not.
+    pub fn restart_as(&mut self, node: impl Into<NodeId>, rests: bool) {
+        let node = node.into();
+        self.simulation
+            .tell(format_args!("node {node} is to {} pulses", if rests { "know" } else { "know no" }));
+        let restless = &mut self.record.lock().restless;
+        if rests {
+            restless.remove(&node)
+        } else {
+            restless.insert(node)
+        };
+        self.simulation.kill(node);
+        self.simulation.start(node);
+    }
+
+    /// Begins to transfer a group's leadership, from the replica on `node`.
+    pub fn transfer(
+        &mut self,
+        node: impl Into<NodeId>,
+        group: impl Into<GroupId>,
+        to: Option<NodeId>,
+    ) -> Task<Result<(), Error>> {
+        let group = group.into();
+        self.simulation.tell(format_args!("group {group}: leadership is to go to {to:?}"));
+        self.disturb(group);
+        self.simulation.spawn(node, move |service, _| async move {
+            service.replica(group).ok_or_else(absent)?.transfer_leadership(to).await
+        })
+    }
+
+    /// Removes a replica's log behind its group's back. The replica then starts again, empty.
+    pub fn lose(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>) {
+        let (node, group) = (node.into(), group.into());
+        let place = self.record.lock().group(group).places.remove(&node);
+        let removal =
+            self.simulation.spawn(node, move |service, _| async move { service.remove(group).await });
+        self.record.lock().group(group).is_changing = true;
+        if self.wait(removal) != Some(Ok(())) {
+            self.simulation.fail(format_args!("node {node} has not removed the log of group {group}"));
+        }
+        self.record.lock().group(group).places.extend(place.map(|place| (node, place)));
+    }
+
+    /// Begins to replace a member: it is removed with its log, and `new` is added, which may be the same host. Returns `false` if the group
+    /// cannot bear that now, or the engine never.
+    pub fn replace(
+        &mut self,
+        group: impl Into<GroupId>,
+        old: impl Into<NodeId>,
+        new: impl Into<NodeId>,
+    ) -> bool {
+        self.begin_replacement(group.into(), (old.into(), new.into()), Step::Leave)
+    }
+
+    /// Whether a replacement is under way.
+    pub fn is_replacing(&self, group: impl Into<GroupId>) -> bool {
+        self.replacements.get(&group.into()).is_some_and(|replacement| replacement.step != Step::Done)
+    }
+
+    fn begin_replacement(&mut self, group: GroupId, (old, new): (NodeId, NodeId), first: Step) -> bool {
+        let members = self.members(group);
+        let statuses = members.iter().filter_map(|node| self.status(*node, group));
+        let store =
+            statuses.max_by_key(|status| status.commit).and_then(|status| status.membership.store(old));
+        // The log of group 0 is removed only with its folder.
+        let is_possible = E::CAPABILITIES.membership_change && group != GroupId::ZERO && members.len() >= 3;
+        let is_founded = self.record.lock().group(group).unfounded.is_empty();
+        let is_due =
+            members.contains(&old) && (old == new || !members.contains(&new)) && !self.is_replacing(group);
+        // A replica that lags may know an earlier log of this host.
+        let is_current = |store: &_| !self.record.lock().former_stores.contains(store);
+        let Some(store) = store.filter(|store| is_possible && is_founded && is_due && is_current(store))
+        else {
+            return false;
+        };
+        let goal = Goal { group, old, store, new };
+        self.record.lock().former_stores.insert(store);
+        self.simulation.tell(format_args!("{goal:?} begins with {first:?}"));
+        self.replacements.insert(group, Replacement::new(goal, first));
+        true
+    }
+
+    fn disturb(&mut self, group: GroupId) {
+        self.leaderships.entry(group).and_modify(super::leadership::Leadership::disturb);
+    }
+
+    /// Causes one fault, and draws where.
+    pub(super) fn inject(&mut self, fault: GroupFault, duration: Duration, chance: &mut Random) {
+        let groups = self.groups();
+        let Some(&group) = chance.pick(&groups) else { return };
+        let members = self.members(group);
+        let Some(&member) = chance.pick(&members) else { return };
+        let node = self.leader(group).filter(|_| chance.one_in(2)).unwrap_or(member);
+        let is_awake = matches!(self.simulation.health(node), Health::Well | Health::Ailing);
+        match fault {
+            GroupFault::Restart if is_awake => self.stop(node, group, duration, chance.one_in(2)),
+            GroupFault::Stall => self.stall(node, group, duration),
+            GroupFault::LateStart => {
+                groups
+                    .into_iter()
+                    .filter(|_| chance.one_in(2))
+                    .for_each(|group| self.hold(node, group, duration));
+                self.simulation.kill(node);
+                self.simulation.start(node);
+            }
+            GroupFault::Version => self.restart_as(node, !chance.one_in(3)),
+            GroupFault::Replace | GroupFault::Lose => {
+                let other = NodeId(chance.between(1, self.plan.setup.nodes));
+                let new = if members.contains(&other) { node } else { other };
+                let first = if fault == GroupFault::Lose { Step::Lose } else { Step::Leave };
+                self.begin_replacement(group, (node, new), first);
+            }
+            GroupFault::Found if groups.len() < GROUPS_MAX => {
+                let next = groups.last().map_or(1, |last| last.0 + 1);
+                self.found(next, draw_members(chance, self.plan.setup.nodes));
+            }
+            GroupFault::Transfer if is_awake => {
+                drop(self.transfer(node, group, chance.pick(&members).copied()));
+            }
+            GroupFault::Snapshot => {
+                self.record.lock().group(group).busy_at = self.simulation.now();
+                self.simulation.spawn(node, move |service, _| async move {
+                    service.replica(group).ok_or_else(absent)?.take_snapshot().await
+                });
+            }
+            GroupFault::Restart | GroupFault::Found | GroupFault::Transfer => {}
+        }
+    }
+}
+
+/// No more are founded by chance.
+const GROUPS_MAX: usize = 10;

@@ -1,0 +1,135 @@
+//! [`Plan`]: the machines, groups, options and faults of one run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{GroupId, NodeId};
+use node::NodeConfig;
+
+use super::law::Law;
+use crate::Random;
+use crate::hosts::{Fault, Setup};
+
+/// What happens to one group, or what an operator does to a host.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum GroupFault {
+    /// A replica is shut down or dropped, and started again later, while its host goes on.
+    Restart,
+    /// The log of one replica reports nothing for a while.
+    Stall,
+    /// A host restarts with fewer groups, and starts the others later.
+    LateStart,
+    /// A host restarts as one that knows no pulses, or as one that does again.
+    Version,
+    /// A replica is removed with its log, and added again on the same host or another.
+    Replace,
+    /// A replica's log is lost while it is a member. It starts empty; then it is replaced.
+    Lose,
+    /// A new group is founded.
+    Found,
+    /// Leadership is transferred.
+    Transfer,
+    /// A replica is asked for a snapshot.
+    Snapshot,
+}
+
+impl GroupFault {
+    /// All kinds.
+    pub const ALL: [Self; 9] = [
+        Self::Restart,
+        Self::Stall,
+        Self::LateStart,
+        Self::Version,
+        Self::Replace,
+        Self::Lose,
+        Self::Found,
+        Self::Transfer,
+        Self::Snapshot,
+    ];
+}
+
+/// All that a run depends on, besides the engine and the disk.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The seed and the machines.
+    pub setup: Setup,
+    /// The groups at the start, with their initial members.
+    pub groups: BTreeMap<GroupId, Vec<NodeId>>,
+    /// The hosts that know no pulses at the start.
+    pub restless: Vec<NodeId>,
+    /// The options of all groups.
+    pub config: NodeConfig,
+    /// The kinds of faults that [`run`](super::run) draws from.
+    pub faults: Vec<Fault>,
+    /// Likewise, for single groups.
+    pub group_faults: Vec<GroupFault>,
+    /// The mean time between two faults.
+    pub gap: Duration,
+    /// How long faults come.
+    pub duration: Duration,
+    /// How often the checkers look at all replicas.
+    pub look_every: Duration,
+    /// If set, only this law is checked.
+    pub watched_by: Option<Law>,
+}
+
+impl Plan {
+    /// Groups 1 to `groups`, each with all machines as members. No faults, and default options.
+    pub fn quiet(seed: u64, nodes: u64, groups: u32) -> Self {
+        Self {
+            setup: Setup::new(seed, nodes),
+            groups: (1..=groups).map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect())).collect(),
+            restless: Vec::new(),
+            config: NodeConfig::default(),
+            faults: Vec::new(),
+            group_faults: Vec::new(),
+            gap: Duration::from_secs(1),
+            duration: Duration::from_secs(40),
+            look_every: Duration::from_millis(20),
+            watched_by: None,
+        }
+    }
+
+    /// Everything is drawn. Each run has only some kinds of faults, so that those which need peace between them get it.
+    pub fn drawn(seed: u64) -> Self {
+        let chance = &mut Random::new(seed).stream("plan", 0);
+        let nodes = one_of(chance, [3, 3, 4, 5]);
+        let mut plan = Self::quiet(seed, nodes, 0);
+        let first = u32::from(!chance.one_in(3));
+        for group in first..first + chance.between(2, 5) as u32 {
+            plan.groups.insert(GroupId(group), draw_members(chance, nodes));
+        }
+        let odds = chance.between(2, 3);
+        plan.faults = Fault::ALL.into_iter().filter(|_| chance.one_in(odds)).collect();
+        plan.group_faults = GroupFault::ALL.into_iter().filter(|_| chance.one_in(odds)).collect();
+        if plan.group_faults.contains(&GroupFault::Version) {
+            plan.restless = (1..=nodes).map(NodeId).filter(|_| chance.one_in(2)).collect();
+        }
+        plan.gap = Duration::from_millis(one_of(chance, [200, 600, 2000]));
+        plan.setup.fault_duration_max = Duration::from_secs(one_of(chance, [2, 6, 15]));
+        plan.setup.drift_ppm_max = one_of(chance, [100, 20_000]);
+        let slowest = Duration::from_millis(one_of(chance, [2, 10, 30]));
+        plan.setup.disk_delay = Duration::from_micros(100)..=slowest;
+        plan.config = NodeConfig::default()
+            .snapshot_every_entries(one_of(chance, [8, 40, 0]))
+            .keep_bytes(one_of(chance, [0, 2 << 10, 1 << 20]))
+            .cache_bytes_max(one_of(chance, [0, 4 << 10, 1 << 20]));
+        plan
+    }
+}
+
+pub(super) fn one_of<T: Copy, const N: usize>(chance: &mut Random, values: [T; N]) -> T {
+    values[chance.below(N as u64) as usize]
+}
+
+/// Mostly three of the machines.
+pub(super) fn draw_members(chance: &mut Random, nodes: u64) -> Vec<NodeId> {
+    let (mut members, size): (Vec<_>, _) =
+        ((1..=nodes).map(NodeId).collect(), one_of(chance, [1, 2, 3, 3, 3, 3, 3, 4, 5]));
+    while members.len() > size {
+        members.remove(chance.below(members.len() as u64) as usize);
+    }
+    members
+}

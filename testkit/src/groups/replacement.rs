@@ -1,0 +1,144 @@
+//! [`Replacement`]: an operator removes a replica with its log, and adds a new one. Any step may fail or end unknown, so each begins with
+//! a look at the members.
+
+use std::time::Duration;
+
+use consensus_api::{Engine, Error, GroupId, NodeId, StoreId};
+
+use super::clients::absent;
+use super::record::{Place, Record};
+use super::service::Service;
+use crate::hosts::{Simulation, Task};
+use crate::shared::Shared;
+
+/// The operator then asks another member.
+const STEP_TIME_MAX: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// What is to become of a group.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Goal {
+    pub(super) group: GroupId,
+    pub(super) old: NodeId,
+    /// The log by which the members know `old`.
+    pub(super) store: StoreId,
+    pub(super) new: NodeId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Step {
+    /// The old replica's log is removed behind the group's back. It starts again as it did before.
+    Lose,
+    /// The group removes it.
+    Leave,
+    /// Its host removes its log.
+    Wipe,
+    /// The new replica becomes a learner, and then a voter.
+    Join,
+    Done,
+}
+
+pub(super) struct Replacement {
+    goal: Goal,
+    pub(super) step: Step,
+    /// Yields whether the step is complete.
+    task: Option<Task<bool>>,
+    attempts: usize,
+    /// Where the old replica was before its log was lost.
+    place: Option<Place>,
+}
+
+impl Replacement {
+    pub(super) const fn new(goal: Goal, step: Step) -> Self {
+        Self { goal, step, task: None, attempts: 0, place: None }
+    }
+
+    /// Goes on, unless an attempt is under way.
+    pub(super) fn proceed<E: Engine>(
+        &mut self,
+        simulation: &mut Simulation<Service<E>>,
+        record: &Shared<Record>,
+    ) {
+        if self.step == Step::Done || self.task.as_ref().is_some_and(|task| !task.is_over()) {
+            return;
+        }
+        let (goal, mut record) = (self.goal, record.lock());
+        if self.task.take().and_then(|task| task.take()) == Some(true) {
+            simulation.tell(format_args!("{goal:?}: {:?} is done", self.step));
+            self.complete_step(&mut record);
+        }
+        let (group, step) = (record.group(goal.group), self.step);
+        group.is_changing = step != Step::Done;
+        self.attempts += 1;
+        let node = match step {
+            Step::Done => return,
+            Step::Lose | Step::Wipe => {
+                self.place = group.places.remove(&goal.old).or(self.place);
+                goal.old
+            }
+            Step::Leave | Step::Join => {
+                let others = group.places.keys().filter(|node| ![goal.old, goal.new].contains(node));
+                let others: Vec<NodeId> = others.copied().collect();
+                others[self.attempts % others.len()]
+            }
+        };
+        self.task = Some(simulation.spawn(node, move |service, process| async move {
+            let done = process.timeout(STEP_TIME_MAX, service.attempt(goal, step)).await;
+            if let Some(Err(error)) = &done {
+                process.tell(format_args!("{goal:?}: {step:?} fails: {error}"));
+                process.sleep(RETRY).await;
+            }
+            done == Some(Ok(true))
+        }));
+    }
+
+    fn complete_step(&mut self, record: &mut Record) {
+        let Goal { group, old, new, .. } = self.goal;
+        self.step = match self.step {
+            Step::Lose => {
+                record.count("logs lost");
+                record.group(group).places.extend(self.place.map(|place| (old, place)));
+                Step::Leave
+            }
+            Step::Leave => Step::Wipe,
+            Step::Wipe => {
+                record.group(group).places.insert(new, Place { joins: true, ..Place::default() });
+                Step::Join
+            }
+            Step::Join | Step::Done => {
+                record.count("replicas replaced");
+                Step::Done
+            }
+        };
+    }
+}
+
+impl<E: Engine> Service<E> {
+    /// Returns whether the step is complete.
+    async fn attempt(&self, Goal { group, old, store, new }: Goal, step: Step) -> Result<bool, Error> {
+        if matches!(step, Step::Lose | Step::Wipe) {
+            return self.remove(group).await.map(|()| true);
+        }
+        let replica = self.replica(group).ok_or_else(absent)?;
+        let members = replica.members().await?;
+        if members.contains(old) && members.store(old) == Some(store) {
+            replica.remove(old).await?;
+        } else if step == Step::Join && !members.contains(new) {
+            replica.add_learner(new, "").await?;
+        } else if step == Step::Join && !members.is_voter(new) {
+            replica.promote(new).await?;
+        } else {
+            // Members show before they are committed. They are once a later write is.
+            self.write(group, 0).await?;
+            return Ok(!members.is_joint() && replica.members().await? == members);
+        }
+        Ok(false)
+    }
+
+    /// Stops a replica and removes its log.
+    pub(super) async fn remove(&self, group: GroupId) -> Result<(), Error> {
+        // The handle stays until then, so that it is the host that stops the replica.
+        let _replica = self.release(group);
+        self.host().remove(group).await
+    }
+}

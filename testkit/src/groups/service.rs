@@ -1,0 +1,115 @@
+//! [`Service`]: the program of every process: a host, and the replicas that the operator has placed on it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use consensus_api::{Engine, GroupId, GroupStorage, StartError};
+use node::{Host, HostConfig, Node, NodeConfig, Options, Status};
+use tokio::sync::watch;
+
+use super::audit::{Audited, Auditor};
+use super::machine::Machine;
+use crate::cluster::Ledger;
+use crate::hosts::{Boot, Process};
+use crate::shared::Shared;
+
+pub(super) type Replica = Node<Machine, ()>;
+
+/// What a process of a [`Cluster`](super::Cluster) runs.
+pub struct Service<E: Engine> {
+    host: Host<(), E>,
+    pub(super) rests: bool,
+    pub(super) request_deadline: Duration,
+    pub(super) auditor: Auditor,
+    pub(super) replicas: Shared<BTreeMap<GroupId, Replica>>,
+    /// Of the last replica of each group that was told to stop.
+    stopping: Shared<BTreeMap<GroupId, watch::Receiver<Status>>>,
+    options: Shared<E::Options>,
+}
+
+impl<E: Engine> Service<E> {
+    /// The process's host.
+    pub const fn host(&self) -> &Host<(), E> {
+        &self.host
+    }
+
+    pub(super) fn boot<S: GroupStorage>(
+        Boot { process, storage, transport }: Boot<S>,
+        auditor: Auditor,
+        config: NodeConfig,
+        options: E::Options,
+    ) -> Result<Self, StartError> {
+        let rests = !auditor.record.lock().restless.contains(&process.id());
+        let request_deadline = Options::from(config.clone()).request_deadline;
+        let host = Host::<()>::builder("groups", process.id())
+            .storage(Audited { storage, auditor: auditor.clone() })
+            .transport(transport)
+            .engine::<E>()
+            .clock(process.clock())
+            .config(HostConfig::default().rests(rests))
+            .group_config(config)
+            .simulated(process.seed())
+            .start()?;
+        let (replicas, stopping, options) = (Shared::default(), Shared::default(), Shared::new(options));
+        let service = Self { host, rests, request_deadline, auditor, replicas, stopping, options };
+        let groups: Vec<GroupId> = service.auditor.record.lock().groups.keys().copied().collect();
+        groups.into_iter().try_for_each(|group| service.start(group))?;
+        Ok(service)
+    }
+
+    pub(super) const fn process(&self) -> &Process {
+        &self.auditor.process
+    }
+
+    pub(super) fn replica(&self, group: GroupId) -> Option<Replica> {
+        self.replicas.lock().get(&group).cloned()
+    }
+
+    /// Takes the service's handle of a replica, in order to stop it.
+    pub(super) fn release(&self, group: GroupId) -> Option<Replica> {
+        let replica = self.replicas.lock().remove(&group)?;
+        self.stopping.lock().insert(group, replica.watch());
+        Some(replica)
+    }
+
+    /// Whether a replica that was released still runs.
+    pub(super) fn is_stopping(&self, group: GroupId) -> bool {
+        self.stopping.lock().get(&group).is_some_and(|status| status.borrow().stopped.is_none())
+    }
+
+    /// Starts the replica of a group, if one is to run here now and none does.
+    pub(super) fn start(&self, group: GroupId) -> Result<(), StartError> {
+        let Auditor { process, record, accounts } = self.auditor.clone();
+        let (node, founders) = (process.id(), record.lock().group(group).founders.clone());
+        let place = record.lock().place(group, node).copied();
+        let Some(place) = place.filter(|place| place.held_until <= process.now()) else { return Ok(()) };
+        if self.replica(group).is_some() {
+            return Ok(());
+        }
+        let machine = Machine { group, node, ledger: Ledger::default(), record, accounts };
+        let members = if place.joins { vec![node] } else { founders };
+        let builder = self.host.group(group, members, machine).engine_options(self.options.lock().clone());
+        match if place.joins { builder.join() } else { builder }.start() {
+            Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
+            // The replica before it has not ended yet. The cluster asks again.
+            Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+impl<E: Engine> Clone for Service<E> {
+    fn clone(&self) -> Self {
+        let (host, auditor) = (self.host.clone(), self.auditor.clone());
+        let (replicas, stopping) = (self.replicas.clone(), self.stopping.clone());
+        Self { host, auditor, replicas, stopping, options: self.options.clone(), ..*self }
+    }
+}
+
+impl<E: Engine> fmt::Debug for Service<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("process", self.process()).finish_non_exhaustive()
+    }
+}

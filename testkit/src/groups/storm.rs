@@ -1,0 +1,161 @@
+//! [`run`]: clients and faults by chance, and then the calm.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{Engine, GroupId};
+use node::ReadLevel;
+
+use super::cluster::Cluster;
+use super::law::Law;
+use super::plan::{Plan, one_of};
+use crate::Random;
+use crate::hosts::{Disk, Fault};
+
+/// What a run did in which all laws held.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
+    pub digest: u64,
+    /// The virtual time that has passed.
+    pub simulated: Duration,
+    /// How often each kind of event has occurred.
+    pub counts: BTreeMap<&'static str, u64>,
+}
+
+/// A run in which a law was broken, or something panicked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Failed {
+    /// The law; `None` after a panic.
+    pub law: Option<Law>,
+    /// The seed, what was seen, and the end of the journal.
+    pub what: String,
+}
+
+/// Runs a plan on engine `E` with these options, on the disks that `disk` makes from seeds.
+///
+/// # Errors
+/// What went wrong first.
+pub fn run<E: Engine, D: Disk>(
+    plan: &Plan,
+    disk: impl FnMut(u64) -> D,
+    options: E::Options,
+) -> Result<Report, Failed> {
+    let mut cluster = Cluster::<E>::start(plan.clone(), disk, options);
+    let ran = node::caught(|| {
+        cluster.storm();
+        cluster.finish();
+    });
+    let (digest, simulated) = (cluster.simulation.digest(), cluster.simulation.now());
+    let record = cluster.record.lock();
+    let law = record.breach.as_ref().map(|(law, _)| *law);
+    ran.map(|()| Report { digest, simulated, counts: record.counts.clone() })
+        .map_err(|what| Failed { law, what })
+}
+
+/// One fault in so many lasts for so many timeouts, and no other comes meanwhile. Only then do the laws of time have time to object.
+const LASTING_ONE_IN: u64 = 6;
+const LASTING_TIMEOUTS: u32 = 4;
+
+/// A stretch of time in which a group's clients are equally busy.
+#[derive(Clone, Copy, Default)]
+struct Stretch {
+    until: Duration,
+    /// They make a request in one round of so many; 0 if they are idle.
+    odds: u64,
+    padding_bytes_max: u64,
+}
+
+impl Stretch {
+    fn drawn(now: Duration, chance: &mut Random) -> Self {
+        let (odds, millis_max) = one_of(chance, [(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
+        let until = now + Duration::from_millis(chance.below(millis_max));
+        Self { until, odds, padding_bytes_max: one_of(chance, [8, 300, 3000]) }
+    }
+}
+
+impl<E: Engine> Cluster<E> {
+    fn storm(&mut self) {
+        let root = Random::new(self.plan.setup.seed);
+        let (clients, faults) = (&mut root.stream("clients", 0), &mut root.stream("storm", 0));
+        let mut stretches = BTreeMap::<GroupId, Stretch>::new();
+        let mut fault_at = Duration::from_millis(faults.below(3000));
+        while self.simulation.now() < self.plan.duration {
+            let now = self.simulation.now();
+            for group in self.groups() {
+                let stretch = stretches.entry(group).or_default();
+                if stretch.until <= now {
+                    *stretch = Stretch::drawn(now, clients);
+                }
+                if clients.one_in(stretch.odds) {
+                    self.request(group, *stretch, clients);
+                }
+            }
+            if fault_at <= now {
+                let lasts = faults.one_in(LASTING_ONE_IN);
+                self.strike(lasts, faults);
+                // Some come in quick succession.
+                let micros =
+                    faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> one_of(faults, [0, 0, 0, 0, 5]);
+                fault_at =
+                    now + if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
+                if lasts && faults.one_in(2) {
+                    let idle = Stretch { until: now + self.timeout * 3 / 2, ..Stretch::default() };
+                    stretches.values_mut().for_each(|stretch| *stretch = idle);
+                }
+            }
+            let round = self.plan.look_every.as_micros() as u64;
+            self.run_for(Duration::from_micros(clients.between(round / 2, round)));
+        }
+    }
+
+    fn request(&mut self, group: GroupId, stretch: Stretch, chance: &mut Random) {
+        let members = self.members(group);
+        let Some(&node) = chance.pick(&members) else { return };
+        let level = one_of(chance, [None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
+        let bytes = chance.below(stretch.padding_bytes_max) as usize;
+        let wait = Duration::from_micros(chance.below(self.plan.look_every.as_micros() as u64));
+        self.simulation.spawn(node, move |service, process| async move {
+            process.sleep(wait).await;
+            match level {
+                Some(level) => service.read(group, level).await,
+                None => service.write(group, bytes).await,
+            }
+        });
+    }
+
+    fn strike(&mut self, lasts: bool, chance: &mut Random) {
+        let millis = chance.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> chance.below(5);
+        let duration = if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_millis(millis) };
+        let (of_machines, of_groups) = (&self.plan.faults, &self.plan.group_faults);
+        let drawn = chance.below((of_machines.len() + of_groups.len()) as u64) as usize;
+        if let Some(&fault) = of_machines.get(drawn) {
+            let node = chance.between(1, self.plan.setup.nodes);
+            self.simulation.inject_for(node, fault, duration);
+            // It may be over before the next look.
+            self.leaderships.values_mut().for_each(super::leadership::Leadership::disturb);
+            let strikes_writes = matches!(
+                fault,
+                Fault::Crash | Fault::Kill | Fault::Blackout | Fault::DiskError | Fault::DiskFull
+            );
+            if strikes_writes && !chance.one_in(3) {
+                self.write_everywhere(chance);
+            }
+        } else if let Some(&fault) = of_groups.get(drawn - of_machines.len()) {
+            self.inject(fault, duration, chance);
+        }
+    }
+
+    /// Each member of each group takes a write at once, so that a fault of a disk finds the batches of several.
+    fn write_everywhere(&mut self, chance: &mut Random) {
+        for group in self.groups() {
+            for node in self.members(group) {
+                let bytes = chance.below(2000) as usize;
+                self.simulation
+                    .spawn(node, move |service, _| async move { service.write(group, bytes).await });
+            }
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! [`Shared`]: state of a simulation that tasks can reach.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// What the simulator shares with the tasks of its processes. All run in one thread, but tasks have to be `Send`.
+#[derive(Default, Debug)]
+pub(crate) struct Shared<T>(Arc<Mutex<T>>);
+
+impl<T> Shared<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self(Arc::new(Mutex::new(value)))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}

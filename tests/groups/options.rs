@@ -1,0 +1,26 @@
+//! What engines are given in simulations of groups beyond their defaults: leases, and small windows, in which changes of membership take
+//! effect soon. Shared with the tests of seeded bugs.
+
+use std::any::Any;
+
+use quorate::Engine;
+use testkit::groups::Plan;
+
+/// The options of every replica's engine in that run.
+#[allow(unused_variables, reason = "not every engine is compiled in")]
+pub(crate) fn of<E: Engine>(plan: &Plan) -> E::Options {
+    // One clock may be fast while another is slow.
+    let lease_drift_ppm_max = Some(2 * plan.setup.drift_ppm_max as u32);
+    let mut options = E::Options::default();
+    let any: &mut dyn Any = &mut options;
+    #[cfg(feature = "raft")]
+    if let Some(raft) = any.downcast_mut::<quorate::RaftOptions>() {
+        raft.lease_drift_ppm_max = lease_drift_ppm_max;
+    }
+    #[cfg(feature = "multi-paxos")]
+    if let Some(multi_paxos) = any.downcast_mut::<quorate::MultiPaxosOptions>() {
+        multi_paxos.lease_drift_ppm_max = lease_drift_ppm_max;
+        multi_paxos.window_entries_max = [4, 32, 1024][plan.setup.seed as usize % 3];
+    }
+    options
+}
