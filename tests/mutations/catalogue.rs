@@ -8,6 +8,33 @@ pub(crate) struct Mutation {
     pub(crate) what: &'static str,
 }
 
+/// The bugs that only a host with several groups has, besides those of `host/`.
+const OF_GROUPS: [&str; 7] = [
+    "file/all-groups-told-durable",
+    "file/copied-to-group-0",
+    "file/copy-waits-for-room",
+    "file/extent-over-another-group",
+    "file/removals-forgotten",
+    "file/removed-group-comes-back",
+    "raft/lease-from-a-pulse",
+];
+
+impl Mutation {
+    /// Whether the simulator of hosts looks for it, and not that of single clusters.
+    pub(crate) fn is_of_groups(self) -> bool {
+        self.name.starts_with("host/") || OF_GROUPS.contains(&self.name)
+    }
+
+    /// The tests that it meets are those of its crate, or those of groups there.
+    pub(crate) fn part(self) -> &'static str {
+        match self.name.split('/').next().expect("a name has two halves") {
+            "file" if self.is_of_groups() => "files of groups",
+            _ if self.is_of_groups() => "host",
+            of_crate => of_crate,
+        }
+    }
+}
+
 const fn mutation(name: &'static str, what: &'static str) -> Mutation {
     Mutation { name, what }
 }
@@ -15,14 +42,29 @@ const fn mutation(name: &'static str, what: &'static str) -> Mutation {
 #[rustfmt::skip] // a table
 pub(crate) const ALL: &[Mutation] = &[
     mutation("file/ack-before-sync", "a write is reported durable without a sync"),
+    mutation("file/all-groups-told-durable", "all groups are told that their batches are durable, also those that wait for a later sync"),
+    mutation("file/copied-to-group-0", "entries that are copied forward lose their group"),
+    mutation("file/copy-waits-for-room", "a copy that finds no room holds up the compactions that would make some"),
     mutation("file/corrupt-middle-truncated", "damage to acknowledged batches is treated as a torn tail and cut off"),
+    mutation("file/extent-over-another-group", "the index lets a run of one group's entries span those of another"),
     mutation("file/failed-sync-believed", "a failed sync counts as one that succeeded"),
     mutation("file/older-copy-believed", "an older copy of the files is accepted as the original"),
+    mutation("file/removals-forgotten", "a new segment does not repeat how many logs were removed, so a new log may get an old id"),
+    mutation("file/removed-group-comes-back", "recovery ignores the removal of a log"),
     mutation("file/segment-name-not-synced", "the directory is not synced after a new segment is renamed"),
+    mutation("file/segment-without-its-head", "a start continues after a segment whose head was torn off, without repeating the votes"),
     mutation("file/snapshot-name-not-synced", "the directory is not synced after a snapshot is renamed"),
     mutation("file/snapshot-not-synced", "a snapshot is renamed before its bytes are durable"),
     mutation("file/spare-not-marked", "a recycled file keeps its old header until the new one is written"),
     mutation("file/torn-batch-kept", "the intact beginning of a torn batch counts"),
+    mutation("host/any-pulse-vouches", "a pulse stands in for heartbeats whatever its digest"),
+    mutation("host/leader-not-woken", "a resting leader ignores a member that asks for heartbeats"),
+    mutation("host/listed-for-ever", "a leader that wakes or stops leaves its group listed as resting"),
+    mutation("host/no-roll", "a host whose digest differs never asks for the list of resting groups"),
+    mutation("host/pulses-not-heard", "a follower that wakes does not count the pulses that came while it rested"),
+    mutation("host/rests-anywhere", "a follower rests though it is not where its leader says"),
+    mutation("host/rests-towards-anybody", "a leader rests though a member's host knows no pulses"),
+    mutation("host/silence-unnoticed", "followers go on resting when their leader's host has fallen silent"),
     mutation("node/another-disk-takes-part", "a disk votes though the membership records another one for its node"),
     mutation("node/answer-to-an-earlier-life", "an answer meant for a read before a restart answers a later read"),
     mutation("node/answers-not-remembered", "a repeated command of a session is applied again"),
@@ -116,6 +158,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("raft/leader-without-a-quorum", "a leader continues to lead though nobody answers"),
     mutation("raft/lease-after-handing-over", "a leader answers reads from its lease after it has asked another member to start an election"),
     mutation("raft/lease-forgotten-in-a-crash", "a voter that restarts votes at once, though a lease may rest on what it answered before"),
+    mutation("raft/lease-from-a-pulse", "the answer to a pulse renews a lease"),
     mutation("raft/lease-from-the-answer", "a lease counts from when the answers come, and not from when they were asked for"),
     mutation("raft/old-append-truncates", "a late message removes what newer ones brought"),
     mutation("raft/own-disk-taken-for-granted", "a leader counts its own entries before they are durable"),

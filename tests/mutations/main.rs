@@ -8,6 +8,7 @@
 
 mod alone;
 mod catalogue;
+mod hosted;
 #[cfg(feature = "file")]
 mod older_copy;
 #[path = "../simulation/options.rs"]

@@ -5,7 +5,7 @@ use quorate::{Engine, MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;
-use crate::options;
+use crate::{hosted, options};
 
 /// Events before faults stop, in each seed.
 const STEPS: u64 = 3000;
@@ -25,7 +25,9 @@ pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
     while hunt.seeds < least || (hunt.caught == 0 && hunt.seeds < most) {
         let seed = hunt.seeds;
         hunt.seeds += 1;
-        let found = if mutation.name.starts_with("raft/") {
+        let found = if mutation.is_of_groups() {
+            shows_on_hosts(mutation, seed)
+        } else if mutation.name.starts_with("raft/") {
             shows::<Raft>(mutation, seed)
         } else if mutation.name.starts_with("paxos/") {
             shows::<MultiPaxos>(mutation, seed)
@@ -50,4 +52,10 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
     let said =
         if violation.property == "an assertion" { violation.what } else { violation.property.to_owned() };
     Some((E::NAME.0, said.lines().next().unwrap_or_default().to_owned()))
+}
+
+/// Likewise, in the simulator of hosts.
+fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
+    let failed = hosted::failure(mutation.name, seed, None)?;
+    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
 }

@@ -23,8 +23,9 @@ const HEAD: &str = "\
 A test that cannot fail proves nothing. So the code contains bugs that can be switched on, one at a time (`consensus_api::mutation`;
 ordinary builds contain none of them), and each must be caught by at least one layer of the [tests](testing.md).
 
-* *Simulator*: in how many of so many seeds of 3,000 events the bug was caught; and the first seed, engine and property that caught it.
-* *Tests*: how many tests of the crate with the bug fail.
+* *Simulator*: in how many of so many seeds of 3,000 events the bug was caught; and the first seed, engine and property that caught it. Bugs
+  that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft.
+* *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
 
 The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
 lease. They need several rare events within a tenth of a second, such as a voter that restarts, and a candidate that cannot hear the leader and asks this voter
@@ -50,8 +51,8 @@ pub(crate) fn write() {
     let chosen = std::env::var("QUORATE_BUGS").unwrap_or_default();
     let is_chosen = |name: &str| chosen.split(',').any(|part| name.contains(part));
     let bugs: Vec<Mutation> = ALL.iter().filter(|bug| is_chosen(bug.name)).copied().collect();
-    let crates: BTreeSet<&str> = bugs.iter().map(|bug| crate_of(*bug)).collect();
-    for suite in crates.into_iter().flat_map(tested::suites) {
+    let parts: BTreeSet<&str> = bugs.iter().map(|bug| bug.part()).collect();
+    for suite in parts.into_iter().flat_map(tested::suites) {
         assert_eq!(tested::failing(suite.1, None), Some(0), "the tests must pass without bugs: {suite:?}");
     }
     std::panic::set_hook(Box::new(|_| {})); // what is asserted is what is expected from here on
@@ -86,12 +87,8 @@ pub(crate) fn write() {
     assert!(escaped.is_empty(), "nothing finds {escaped:?}");
 }
 
-fn crate_of(bug: Mutation) -> &'static str {
-    bug.name.split('/').next().expect("a name has two halves")
-}
-
 fn row(bug: Mutation) -> String {
-    let (least, most) = if crate_of(bug) == "file" { (0, 0) } else { (SEEDS, SEEDS_MAX) };
+    let (least, most) = if bug.part() == "file" { (0, 0) } else { (SEEDS, SEEDS_MAX) };
     let most = std::env::var("QUORATE_SEEDS")
         .ok()
         .and_then(|told| told.parse().ok())
@@ -106,7 +103,7 @@ fn row(bug: Mutation) -> String {
         format!("seed {seed}, {engine}: {}", said.replace('|', "/"))
     });
     let mut tests = String::new();
-    for (layer, suite) in tested::suites(crate_of(bug)) {
+    for (layer, suite) in tested::suites(bug.part()) {
         let failing = tested::failing(suite, Some(bug.name));
         let failing = failing.map_or("do not end".to_owned(), |count| {
             if count == 0 { "none".to_owned() } else { count.to_string() }

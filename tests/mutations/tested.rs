@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 /// Tests that hang have found the bug, too.
 const TIME_MAX: Duration = Duration::from_secs(240);
 
-/// The tests that a bug of this crate meets: a layer's name, and the arguments of `cargo test`.
-pub(crate) fn suites(crate_name: &str) -> &'static [(&'static str, &'static [&'static str])] {
+/// The tests that a bug of this part meets: a layer's name, and the arguments of `cargo test`.
+pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
     const ON: &str = "--features=consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
@@ -23,7 +23,13 @@ pub(crate) fn suites(crate_name: &str) -> &'static [(&'static str, &'static [&'s
     const FILE: (&str, &[&str]) = ("storage tests", &["-p", "quorate-storage-file", ON]);
     const CONFORMANCE: (&str, &[&str]) =
         ("conformance", &["-p", "quorate-tests", ROOT_ON, "--test", "conformance", "file"]);
-    match crate_name {
+    const FILES_OF_GROUPS: (&str, &[&str]) =
+        ("storage tests of groups", &["-p", "quorate-storage-file", ON, "--test", "storage", "groups::"]);
+    const HOST: (&str, &[&str]) =
+        ("incidents of groups", &["-p", "quorate-tests", ROOT_ON, "--test", "groups", "incidents::raft::"]);
+    match part {
+        "host" => &[HOST],
+        "files of groups" => &[FILES_OF_GROUPS],
         "raft" => &[RAFT],
         "paxos" => &[PAXOS],
         "node" => &[NODE, REPLICA],
@@ -38,7 +44,11 @@ pub(crate) fn suites(crate_name: &str) -> &'static [(&'static str, &'static [&'s
 pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     let mut command = Command::new(env!("CARGO"));
     command.args(["--config", ".cargo/optimised.toml", "test", "--no-fail-fast"]).args(suite);
-    command.args(["--", "--include-ignored"]).current_dir(tests::root());
+    // The long tests of groups would take minutes for each bug.
+    if !suite.contains(&"groups::") {
+        command.args(["--", "--include-ignored"]);
+    }
+    command.current_dir(tests::root());
     command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // theirs is a range
     command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped());
     if let Some(name) = mutation {
