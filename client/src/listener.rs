@@ -101,7 +101,7 @@ impl ClientListener {
     /// An earlier node of that group is replaced, and its clients connect anew.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the node belongs to another cluster or host than the listener.
+    /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to the group `u32::MAX`.
     pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
         let Port { cluster, node: id, .. } = &*self.port;
         if (node.cluster(), node.id()) != (cluster, *id) {
@@ -109,6 +109,10 @@ impl ClientListener {
             let reason = format!(
                 "this listener is that of node {id} of {cluster}, not of node {other} of {of}; open another one"
             );
+            return Err(Error::Refused { reason });
+        }
+        if node.group() == NO_GROUP {
+            let reason = format!("to clients the number {NO_GROUP} means no group; give this group another");
             return Err(Error::Refused { reason });
         }
         self.port.serve_group(node);

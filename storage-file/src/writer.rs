@@ -148,14 +148,19 @@ impl Writer {
 
     /// Makes the written batches visible to readers.
     fn index(&mut self, written: Range<usize>) {
-        let mut logs = self.shared.logs();
+        let (mut logs, mut has_freed) = (self.shared.logs(), false);
         let batches = self.group.batches()[written].iter().filter(|batch| !batch.is_empty());
         for (batch, (body_at, segment)) in batches.zip(self.placed.drain(..)) {
             let parts = self.group.parts(batch);
             logs.index(parts, body_at, &segment);
             let frees =
                 |part| matches!(part, &(Part::Other(Op::Compact { .. }) | Part::Log(LogOp::Remove { .. })));
-            self.has_compacted |= parts.iter().any(frees);
+            has_freed |= parts.iter().any(frees);
+        }
+        drop(logs);
+        if has_freed {
+            self.has_compacted = true;
+            self.plan_again_if_full();
         }
     }
 

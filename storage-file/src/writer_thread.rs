@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use consensus_api::StorageError;
 use tracing::Span;
@@ -17,6 +17,8 @@ use crate::writer::{Mark, Writer};
 const IDLE: Duration = Duration::from_millis(20);
 /// The retry interval on a full disk.
 const FULL: Duration = Duration::from_millis(100);
+/// On a full disk, groups are asked for a snapshot again after so long: one may not have run yet, or its snapshot has failed.
+const PLAN_AGAIN: Duration = Duration::from_secs(1);
 
 /// Owns the writer, and the log's thread if there is one.
 pub(crate) struct WriterThread {
@@ -143,11 +145,16 @@ impl WriterCell {
     /// The log's thread: takes all queued batches, writes and syncs them, and reports them. During a sync the next batches queue up;
     /// there is no timer in the path of a write.
     fn serve(&self) -> Option<()> {
+        let mut planned = Instant::now();
         loop {
             let (patience, has_room) =
                 self.work(|_, writer| Ok((patience(writer), writer.group().is_done())))?;
             let news = self.queue.wait(patience, has_room);
             self.work(|_, writer| {
+                if writer.is_full() && planned.elapsed() >= PLAN_AGAIN {
+                    planned = Instant::now();
+                    writer.plan_again_if_full();
+                }
                 self.write(writer)?;
                 match news {
                     News::Batches => {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate::engine::Prng;
 use quorate::{FileLogs, Host, LocalNetwork, Raft};
@@ -94,9 +94,9 @@ fn start(
 
 /// Checks every sum, until there were some new transfers and audits.
 fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
-    let (mut transfers, mut audits) = (0, 0);
+    let (mut transfers, mut audits, deadline) = (0, 0, Instant::now() + Duration::from_secs(300));
     while transfers < 20 || audits < 4 {
-        match reports.recv_timeout(Duration::from_secs(300))? {
+        match reports.recv_timeout(deadline.saturating_duration_since(Instant::now()))? {
             Report::Transfer => transfers += 1,
             Report::Sum(sum) if sum == ACCOUNTS * OPENING_BALANCE => audits += 1,
             Report::Sum(sum) => return Err(format!("{when}, an auditor finds {sum}").into()),

@@ -124,8 +124,8 @@ impl Table {
         self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(result_of).transpose()
     }
 
-    /// Reads keys at one moment, at which all commits are seen that were answered before this call, on any host. It locks nothing, and
-    /// writers do not make it start again.
+    /// Reads keys at one moment, at which all their commits are seen that were answered before this call, on any host. It locks nothing,
+    /// and writers do not make it start again.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a partition does not answer.

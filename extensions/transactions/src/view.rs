@@ -21,7 +21,8 @@ impl View {
         Self { moment, versions }
     }
 
-    /// The moment. [`Table::read_at`](crate::Table::read_at) reads more keys at the same one, on any host.
+    /// The moment. [`Table::read_at`](crate::Table::read_at) reads more keys at the same one, on any host. It may be older than
+    /// answered commits of other keys: the time of an idle partition stands still.
     pub const fn moment(&self) -> HybridTime {
         self.moment
     }

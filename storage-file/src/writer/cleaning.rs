@@ -37,6 +37,13 @@ pub(super) struct Cleaning {
 }
 
 impl Writer {
+    /// Has the next step plan anew, if the disk is full: no new segment would lead to that.
+    pub(crate) fn plan_again_if_full(&mut self) {
+        if self.is_full() && self.cleaning.logs.is_empty() {
+            self.cleaning.planned_when_full = None;
+        }
+    }
+
     /// Fills the write group, which must be done, with the next old entries, if any are to be copied. Returns whether it did.
     pub(crate) fn copy_forward(&mut self) -> Result<bool, StorageError> {
         let when_full = self.is_full().then(|| self.oldest_needed());
@@ -115,7 +122,6 @@ impl Writer {
             old.extend((bytes > 0).then_some((id, log.extents.bytes())));
         }
         drop(logs);
-        let small_bytes = SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups);
         // A group may be unable to take a snapshot, or not run at all. Copying is worth it while most of the log is dead.
         let copies_all = if is_full {
             old_bytes <= (self.capacity - self.end) / 2
@@ -123,6 +129,11 @@ impl Writer {
             // Live entries may fill segments badly. So at least as much must be submitted again as the last copies took.
             let count_max = segments_max + segments_max / 2 + 2 * self.cleaning.segments_of_copies;
             count > count_max && live_bytes <= count * self.segment_bytes / 2
+        };
+        let small_bytes = if is_full && !copies_all {
+            0 // copies of some would free nothing, and take the room that votes and compactions need
+        } else {
+            SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups)
         };
         let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
         self.cleaning.logs.extend(copied.map(|(id, _)| (*id, Index::ZERO)));

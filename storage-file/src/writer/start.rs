@@ -12,7 +12,7 @@ use consensus_api::{StorageError, StoreId, WriteSeq};
 use super::cleaning::Cleaning;
 use super::turnover::{Seal, begin};
 use super::{Mark, PACED_BYTES_MIN, Writer};
-use crate::batch::{BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
+use crate::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::contents::Contents;
 use crate::disk::{File, Folder};
 use crate::io_thread::IoThread;
@@ -196,7 +196,10 @@ impl Writer {
             ready
         } else {
             let (folder, seq) = (&*self.folder, last.segment.header.seq + 1);
-            with_fewer(first_bytes, 2 * segment::HEADER_BYTES, |bytes| spare::prepare(folder, seq, bytes))?
+            // A segment without room for its head would stay, and each further start would leave another.
+            let head_bytes = batch::encoded_len(&self.shared.logs().head()) as u64 + super::MARK_BYTES;
+            let least = segment::HEADER_BYTES + head_bytes.next_multiple_of(segment::HEADER_BYTES);
+            with_fewer(first_bytes.max(least), least, |bytes| spare::prepare(folder, seq, bytes))?
         };
         self.move_on(file, last.last_batch)?;
         if let Some(seal) = &mut self.unsealed {

@@ -15,8 +15,9 @@ use crate::route::Freshness;
 use crate::time::HybridTime;
 use crate::view::View;
 
-/// The keys of one query. A read holds up its partition while it runs, and its answer may have to fit into a frame.
-const QUERY_KEYS_MAX: usize = 64;
+/// The keys of one query. A read holds up its partition while it runs, and its answer may have to fit into a frame of 16 MiB: each key
+/// may have a value and a prepared write of 512 KiB.
+const QUERY_KEYS_MAX: usize = 15;
 
 impl Coordinator {
     /// The newest version that a replica knows of. It may be out of date: the commit checks it.

@@ -1,5 +1,8 @@
 //! Old segments are freed, whatever the groups do or leave undone.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use consensus_api::{GroupId, LogStorage, Room};
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
@@ -134,15 +137,40 @@ fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
 #[test]
 fn a_copy_for_which_there_is_no_room_holds_up_no_compaction() {
     let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
+    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    host.write(1, put([entry(1, 1, 20_000)]));
+    // The disk fills up just when the entry is read for its copy, which needs more than a segment.
+    let (filling, is_full) = (plan.clone(), Arc::new(AtomicBool::new(false)));
+    let has_filled = is_full.clone();
+    plan.listen(move |operation, _| {
+        if operation == Operation::Read {
+            is_full.store(true, Relaxed);
+            filling.set_room(Some(0));
+        }
+    });
+    let is_copied = (0..300).any(|_| {
+        host.churn(BUSY, 1);
+        has_filled.load(Relaxed)
+    });
+    assert!(is_copied);
+    host.write(1, [compact(1, 1)].into_iter().collect());
+    assert!(disk.bytes(segment(2)).is_none(), "{:?}", segments(&disk));
+}
+
+#[test]
+fn on_a_full_disk_small_groups_are_copied_only_once_all_fit() {
+    let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
     let config = small().shared_segments_max(64);
     let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
-    host.write(1, put([entry(1, 1, 14_000)]));
+    (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));
     plan.set_room(Some(0));
     while host.start(1).unwrap().log.room() == Room::Ample {
         host.churn(BUSY, 1);
     }
-    host.write(1, [compact(1, 1)].into_iter().collect());
+    assert!((1..=6).all(|group| host.overdue.contains(&GroupId(group))), "{:?}", host.overdue);
+    (1..=5).for_each(|group| host.write(group, [compact(1, 1)].into_iter().collect()));
     assert!(disk.bytes(segment(2)).is_none(), "{:?}", segments(&disk));
+    assert_eq!(host.entries(6).unwrap(), [entry(1, 1, 1_200)]);
 }
 
 /// Each start begins a segment, because the groups alone fill more than half of one.
