@@ -16,6 +16,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::placement::{Placement, Stage};
+use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::{Factory, Shard};
 use crate::site::Site;
@@ -70,6 +71,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
         let (me, mut failures) = (self.site.id, Vec::new());
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             if placement.has_replica_on(me) && self.site.replica(group).is_none() {
+                if mutated("keeper/new-group-begun-anew") && placement.stage == Stage::Opening {
+                    let _ = self.host.remove(group).await;
+                }
                 failures.extend(self.start(group, placement).err().map(|error| (group, error.to_string())));
                 // Thousands of starts must not hold up the groups that run already.
                 tokio::task::yield_now().await;

@@ -110,6 +110,12 @@ impl Actor {
         self.history().saw_spans(&spans);
     }
 
+    /// As if the disk had lost it, votes and all.
+    pub(crate) async fn lose_log(&self, group: GroupId) {
+        self.logs.remove(group).await;
+        self.history().ballots.remove(&(self.process.id(), group));
+    }
+
     /// Notes a replica that is to vote, and that the others know by another log.
     pub(crate) fn audit_logs(&self) {
         let (site, map) = (self.partitions.site(), self.partitions.map());

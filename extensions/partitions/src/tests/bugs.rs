@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use quorate::Raft;
+use quorate::{MultiPaxos, Raft};
 
 use super::laws::{self, Law};
 use super::stories;
@@ -24,6 +24,8 @@ const BUGS: &[Bug] = &[
     ("exchange/duplicates-carried-out", laws::ONCE, stories::duplicates::<Raft>),
     ("server/earlier-life-forgotten", laws::ONCE, stories::duplicates::<Raft>),
     ("router/unknown-outcome-repeated", laws::ONCE, stories::lost_answer::<Raft>),
+    ("keeper/new-group-begun-anew", laws::VOTES, stories::blackout_after_the_first_votes::<Raft>),
+    ("keeper/new-group-begun-anew", laws::VOTES, stories::blackout_after_the_first_votes::<MultiPaxos>),
     ("steward/released-too-early", laws::ENDS, stories::split_under_load::<Raft>),
     ("steward/old-replica-promoted", laws::KEPT, stories::late_map),
     ("steward/settled-at-once", laws::ENDS, stories::last_copy::<Raft>),

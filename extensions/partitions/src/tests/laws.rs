@@ -7,6 +7,7 @@ use consensus_api::GroupId;
 use testkit::linearizability::{self, Call};
 
 use super::table::Rows;
+use super::votes::Ballots;
 use crate::{Key, Map, Span};
 
 pub(crate) type Law = &'static str;
@@ -17,8 +18,9 @@ pub(crate) const ONCE: Law =
 pub(crate) const ONE_PARTITION: Law = "each key has one partition at an epoch, the same on all hosts";
 pub(crate) const ONE_GROUP: Law = "no key is served by two groups";
 pub(crate) const KEPT: Law = "no host removes a log that its group counts on";
+pub(crate) const VOTES: Law = "a replica starts with the last vote that it has made durable, or a later one";
 pub(crate) const ENDS: Law = "in the calm every change ends, and replicas are where the map says";
-pub(crate) const ALL: [Law; 6] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, ENDS];
+pub(crate) const ALL: [Law; 7] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, VOTES, ENDS];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
@@ -40,6 +42,9 @@ pub(crate) struct History {
     pub(crate) writes: Vec<Write>,
     pub(crate) reads: Vec<(Key, Call)>,
     maps: BTreeMap<u64, Arc<Map>>,
+    pub(crate) ballots: Ballots,
+    /// The group of each replica that was started again after it had voted.
+    pub(crate) voters_restarted: Vec<GroupId>,
     /// The first breach of each law.
     pub(crate) broken: BTreeMap<Law, String>,
     /// Clients and operators are to stop.

@@ -11,6 +11,7 @@ mod hosts;
 pub(crate) mod laws;
 mod stories;
 pub(crate) mod table;
+mod votes;
 mod world;
 
 use std::ops::Range;

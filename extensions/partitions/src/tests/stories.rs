@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use consensus_api::{NodeId, Payload};
+use consensus_api::{GroupId, NodeId, Payload};
 use quorate::{MultiPaxos, Raft};
 use testkit::hosts::{Task, Weather};
 
@@ -38,6 +38,7 @@ told! {
     a_group_whose_founder_dies_is_founded_anew_without_it => dead_founder,
     a_group_whose_founder_answers_but_does_not_run_it_is_founded_anew => idle_founder,
     a_sealed_half_survives_in_snapshots => blackout_with_a_sealed_half,
+    the_votes_of_a_new_group_survive_a_blackout => blackout_after_the_first_votes,
     the_next_leader_continues_a_split => deposed_amid_a_split,
     a_frame_that_arrives_twice_counts_once_also_after_a_restart => duplicates,
     a_command_whose_answer_is_lost_has_an_unknown_outcome => lost_answer,
@@ -123,7 +124,7 @@ pub(super) fn idle_founder<E: Tested>() -> Breaches {
     let actor = world.sim.app(3).unwrap();
     assert!(world.sim.run_until(SECOND, |_| actor.partitions.site().replica(first).is_some()));
     drop(actor);
-    world.on(3, async move |actor| actor.logs.remove(first).await);
+    world.on(3, async move |actor| actor.lose_log(first).await);
     let breaches = world.finish();
     assert_ne!(world.group_of("i"), first);
     breaches
@@ -271,7 +272,7 @@ pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
     assert!(world.sim.run_until(5 * SECOND, |_| replica.status().membership.store(NodeId(4)).is_some()));
     world.sim.isolate(4);
-    world.on(4, async move |actor| actor.logs.remove(group).await);
+    world.on(4, async move |actor| actor.lose_log(group).await);
     world.sim.kill(4);
     drop(replica);
     world.finish()
@@ -280,7 +281,7 @@ pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
 pub(super) fn voter_without_its_log<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(17, Cast::quiet(3));
     let group = world.group_of("a");
-    world.on(3, async move |actor| actor.logs.remove(group).await);
+    world.on(3, async move |actor| actor.lose_log(group).await);
     world.sim.kill(3);
     world.finish()
 }
@@ -370,12 +371,12 @@ fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
 /// The power fails at one of so many operations of the disk.
 const SPLIT_OPERATIONS: u64 = 40;
 
-/// The new group has a log of its own from its first vote on, which nothing that the old group does replaces. Returns whether the split
-/// was still under way when its leader fell.
-fn power_fails_amid_a_split<E: Tested>(seed: u64) -> bool {
+/// The new group has a log of its own from its first vote on, which nothing that the old group does replaces. Returns the world, the
+/// new group, and whether the split was still under way when its leader fell.
+fn power_fails_amid_a_split<E: Tested>(seed: u64) -> (World, GroupId, bool) {
     let mut world = World::filled::<E>(seed, Cast::quiet(3));
     let stage = if seed.is_multiple_of(4) { Stage::Founding } else { Stage::Opening };
-    world.split_until(1, "i", stage);
+    let heir = world.split_until(1, "i", stage);
     // One host, or all.
     let leader = world.leader_of(world.group_of("a"));
     for host in (1..=3).filter(|host| seed.is_multiple_of(2) || *host == leader) {
@@ -388,16 +389,30 @@ fn power_fails_amid_a_split<E: Tested>(seed: u64) -> bool {
         false
     });
     world.sim.run_for(SECOND);
-    assert_lawful(format_args!("seed {seed}"), world.finish());
-    assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
-    was_under_way
+    (world, heir, was_under_way)
+}
+
+/// All hosts fall after the new group has elected a leader, and before it has its keys.
+pub(super) fn blackout_after_the_first_votes<E: Tested>() -> Breaches {
+    let (mut world, _, was_under_way) = power_fails_amid_a_split::<E>(6);
+    assert!(was_under_way);
+    world.finish()
 }
 
 pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
-    let both = |seed| [power_fails_amid_a_split::<Raft>(seed), power_fails_amid_a_split::<MultiPaxos>(seed)];
-    let hits = seeds.clone().flat_map(both).filter(|was_under_way| *was_under_way).count();
-    println!("{hits} splits were interrupted");
-    assert!(hits >= seeds.count(), "the power has mostly failed too late");
+    let (mut hits, mut voters) = (0, 0);
+    for seed in seeds.clone() {
+        for story in [power_fails_amid_a_split::<Raft>, power_fails_amid_a_split::<MultiPaxos>] {
+            let (mut world, heir, was_under_way) = story(seed);
+            assert_lawful(format_args!("seed {seed}"), world.finish());
+            assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
+            hits += usize::from(was_under_way);
+            voters += world.history().voters_restarted.iter().filter(|group| **group == heir).count();
+        }
+    }
+    println!("{hits} splits were interrupted, {voters} replicas of new groups were held to their votes");
+    assert!(hits >= seeds.clone().count(), "the power has mostly failed too late");
+    assert!(voters >= seeds.count(), "the power has mostly failed before the first vote");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, NodeId};
@@ -13,6 +13,7 @@ use testkit::hosts::{Boot, Setup, Simulation};
 use super::actors::{Actor, all_keys};
 use super::files::Files;
 use super::laws::{ENDS, History, Law};
+use super::votes::Witness;
 use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
 
@@ -76,6 +77,9 @@ impl World {
             async move {
                 // Logs are short and pieces small, so that whoever lags needs a snapshot, and a split takes many steps.
                 let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
+                let map = Arc::new(OnceLock::new());
+                let storage =
+                    Witness { storage, host: process.id(), history: history.clone(), map: map.clone() };
                 let host = Host::<()>::builder("table", process.id()).storage(storage).transport(transport);
                 let host = host.engine::<E>().group_config(groups).clock(process.clock());
                 let host = host.simulated(process.seed()).start()?;
@@ -88,6 +92,7 @@ impl World {
                     None => builder.by_range([""]),
                 };
                 let actor = Actor { partitions: builder.start()?, process, history, logs: Arc::new(host) };
+                map.get_or_init(|| actor.partitions.site().latest.clone());
                 if cast.has_clients {
                     tokio::spawn(actor.clone().be_client());
                 }
