@@ -19,7 +19,7 @@ options! {
         /// Whether commits and reads are answered only once their time is certainly past, which orders all of them in real time. Every
         /// host needs it, and a clock with a [bound](consensus_api::Clock::wall_bound).
         clock_bound_wait: bool = [false] in [any],
-        /// How far a time may be ahead of a partition's log time.
+        /// How far a time may be ahead of a partition's log time, unless another partition has accepted it.
         clock_ahead_max: Duration = [10 s] in [1 ms ..= 24 h],
         /// How long a version is kept after it was replaced.
         history_retention: Duration = [1 min] in [1 ms ..= 10_000 days],

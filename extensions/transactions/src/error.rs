@@ -45,7 +45,8 @@ pub enum Error {
         name: TransactionName,
     },
     /// This host's wall clock, the name, or the moment to read at is further ahead of a partition's time than
-    /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max).
+    /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait also: a partition's time is so far ahead
+    /// of this host's.
     #[error("{0}; it did not happen, set the clock that it comes from")]
     ClockAhead(ClockAhead),
     /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait), and this host's clock has no bound.

@@ -41,7 +41,7 @@
 //! * **A command that comes twice or late does nothing.** Attempts that have ended are remembered, and when they are forgotten, so old a
 //!   name is refused.
 //! * **Nobody waits for a lock while holding one.** There are no deadlocks.
-//! * **No single clock is trusted.** A time that is too far ahead of a log's time is refused.
+//! * **No single clock is trusted.** A time that is too far ahead of a log's time is refused, unless another partition has accepted it.
 
 mod config;
 mod coordinator;

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::name::{Attempt, TransactionName};
 use crate::time::{ClockAhead, HybridTime};
 
+/// The locks, and the commits, that one [`Leftovers`] lists.
+pub(crate) const LEFTOVERS_MAX: usize = 128;
+
 /// What a transaction does with one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
@@ -79,6 +82,14 @@ pub(crate) enum Step {
 }
 
 impl Chore {
+    /// The time in it that a tablet checks.
+    pub(crate) const fn time(&self) -> HybridTime {
+        match self {
+            Self::Finish { attempt, .. } => attempt.name.born,
+            Self::Settle(_) => HybridTime::ZERO,
+        }
+    }
+
     pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Finish { keys, .. } => keys,
@@ -88,6 +99,18 @@ impl Chore {
 }
 
 impl Step {
+    /// The latest time in it.
+    pub(crate) fn time(&self) -> HybridTime {
+        match self {
+            Self::Prepare { attempt, after, .. } | Self::Commit { attempt, after, .. } => {
+                attempt.name.born.max(*after)
+            }
+            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.born,
+            Self::Close { moment, .. } => *moment,
+            Self::Collect(_) => HybridTime::ZERO,
+        }
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (first, accesses): (_, &[Access]) = match self {
             Self::Prepare { accesses, .. } => (None, accesses),
@@ -180,6 +203,13 @@ pub enum Query {
     Holds(HeldKey),
     /// What is unfinished in the partition of the key.
     Leftovers(Bytes),
+    /// The next page of that.
+    MoreLeftovers {
+        /// A key of the partition.
+        key: Bytes,
+        /// The last attempt of the page before.
+        after: Attempt,
+    },
 }
 
 impl Query {
@@ -187,7 +217,9 @@ impl Query {
         match self {
             Self::Read { keys, .. } => keys,
             Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.home),
-            Self::Holds(HeldKey { key, .. }) | Self::Leftovers(key) => std::slice::from_ref(key),
+            Self::Holds(HeldKey { key, .. }) | Self::Leftovers(key) | Self::MoreLeftovers { key, .. } => {
+                std::slice::from_ref(key)
+            }
         }
     }
 }
@@ -233,6 +265,23 @@ pub struct Leftovers {
     pub(crate) history_since_ms: Option<u64>,
     /// The log time of the oldest outcome that is remembered.
     pub(crate) outcomes_since_ms: Option<u64>,
+}
+
+impl Leftovers {
+    pub(crate) fn attempts(&self) -> impl Iterator<Item = &Attempt> {
+        let holders = self.locks.iter().map(|held| &held.holder);
+        holders.chain(self.unsettled.iter().map(|commit| &commit.attempt))
+    }
+
+    /// If a list is full, ends both at the same attempt, and returns that: the next page begins after it.
+    pub(crate) fn cut(&mut self) -> Option<Attempt> {
+        let lock = self.locks.get(LEFTOVERS_MAX - 1).map(|held| &held.holder);
+        let commit = self.unsettled.get(LEFTOVERS_MAX - 1).map(|commit| &commit.attempt);
+        let last = lock.into_iter().chain(commit).min()?.clone();
+        self.locks.retain(|held| held.holder <= last);
+        self.unsettled.retain(|commit| commit.attempt <= last);
+        Some(last)
+    }
 }
 
 /// A commit of which other partitions may still hold locks.

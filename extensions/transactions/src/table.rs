@@ -91,7 +91,8 @@ impl Table {
     /// As [`transact`](Self::transact), at most once: if a transaction has committed under this name, on any host, its result is returned
     /// and nothing changes. A client that got no answer sends the same name again.
     ///
-    /// If `work` returns an error, the name is withdrawn, so that no earlier call can commit afterwards.
+    /// If `work` returns an error, exceeds a limit or has a value that cannot be encoded, the name is withdrawn, so that no earlier call
+    /// can commit afterwards.
     ///
     /// # Errors
     /// As [`transact`](Self::transact), and [`Error::Withdrawn`] or [`Error::Forgotten`].
@@ -135,6 +136,7 @@ impl Table {
 
     /// Reads keys as they were at `moment`; every host answers the same, at any time. If the nearest replicas are past the moment, they
     /// answer by themselves. Otherwise it takes an entry in each partition, after which nothing more commits at or before the moment.
+    /// With the clock-bound wait it first waits for a moment that is yet to come.
     ///
     /// # Errors
     /// As [`read`](Self::read); [`Error::Collected`] if the moment is too old, [`Error::ClockAhead`] if it is too far in the future.
@@ -190,44 +192,60 @@ impl Table {
         result: Result<T, E>,
         deadline: Time,
     ) -> Result<Result<T, E>, Error> {
-        let footprint = transaction.into_footprint()?;
+        let (footprint, failure) = transaction.into_footprint();
         let mut name = name;
         if mutated("table/name-ignored") {
             name = None;
         }
-        match (result, name) {
-            (Ok(result), Some(name)) => self.commit(name.clone(), footprint, result, deadline).await.map(Ok),
-            (Ok(result), None) if footprint.writes() => {
-                let name = self.coordinator.name(footprint.first.clone().unwrap_or_default());
-                match self.commit(name, footprint, result, deadline).await {
-                    // This host's clock was behind. It has heard the time now, and the next try has a new name.
-                    Err(Error::Forgotten { .. }) => Err(Error::unavailable("this host's clock is behind")),
-                    ended => ended.map(Ok),
+        let refusal = match (failure, result) {
+            (Some(error @ (Error::TooLarge { .. } | Error::Encoding { .. })), _) => Err(error),
+            (Some(error), _) => return Err(error),
+            (None, Ok(result)) if name.is_some() || footprint.writes() => {
+                match answer_of(&result, &footprint) {
+                    Ok(answer) => {
+                        return self.commit(name, footprint, result, answer, deadline).await.map(Ok);
+                    }
+                    Err(error) => Err(error),
                 }
             }
-            (result, None) => self.confirm(&footprint, deadline).await.map(|()| result),
-            (Err(refusal), Some(name)) => {
-                self.confirm(&footprint, deadline).await?;
-                // The closure may have refused only because an earlier call has committed.
-                let earlier = self.coordinator.withdraw(name, deadline).await?;
-                earlier.map_or(Ok(Err(refusal)), |commit| result_of(commit).map(Ok))
-            }
+            (None, result) => Ok(result),
+        };
+        // Nothing is written. That may rest on values that never stood together, or on what an earlier call has committed.
+        self.confirm(&footprint, deadline).await?;
+        if refusal.is_err() && mutated("table/excess-keeps-name") {
+            name = None;
         }
+        let Some(name) = name else { return refusal };
+        let earlier = self.coordinator.withdraw(name, deadline).await?;
+        earlier.map_or(refusal, |commit| result_of(commit).map(Ok))
     }
 
     async fn commit<T: Payload>(
         &self,
-        name: TransactionName,
+        given: Option<&TransactionName>,
         footprint: Footprint,
         result: T,
+        answer: Bytes,
         deadline: Time,
     ) -> Result<T, Error> {
-        let mut answer = BytesMut::new();
-        result.encode(&mut answer).map_err(Error::of_result)?;
-        footprint.admit(&answer)?;
-        let answer = answer.freeze();
-        let commit = self.coordinator.commit(name, footprint.accesses, answer.clone(), deadline).await?;
-        if commit.answer == answer { Ok(result) } else { result_of(commit) }
+        let name =
+            given.cloned().unwrap_or_else(|| self.coordinator.name(footprint.first.unwrap_or_default()));
+        match self.coordinator.commit(name, footprint.accesses, answer.clone(), deadline).await {
+            Ok(commit) if commit.answer == answer => Ok(result),
+            Ok(commit) => result_of(commit),
+            // This host's clock was behind. It has heard the time now, and the next try has a new name.
+            Err(Error::Forgotten { .. }) if given.is_none() => {
+                Err(Error::unavailable("this host's clock is behind"))
+            }
+            // It was ahead. The next try has an earlier time, unless that came with the name.
+            Err(Error::ClockAhead(refused))
+                if given.is_none_or(|name| name.born < refused.time)
+                    && self.coordinator.has_gone_back(refused) =>
+            {
+                Err(Error::unavailable(refused))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Checks, for a run that writes nothing, that what it has read stood together at a moment of the present.
@@ -243,6 +261,14 @@ impl Table {
         let view = self.coordinator.read(&keys, deadline).await?;
         if reads().all(|(key, time)| view.shows(key, time)) { Ok(()) } else { Err(Error::Conflict) }
     }
+}
+
+/// The result as the home remembers it.
+fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<Bytes, Error> {
+    let mut answer = BytesMut::new();
+    result.encode(&mut answer).map_err(Error::of_result)?;
+    footprint.admit(&answer)?;
+    Ok(answer.freeze())
 }
 
 fn result_of<T: Payload>(commit: Commit) -> Result<T, Error> {

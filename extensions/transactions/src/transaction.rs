@@ -122,20 +122,19 @@ impl Transaction {
         Ok(self.touched.entry(key.clone()).or_default())
     }
 
-    pub(crate) fn into_footprint(self) -> Result<Footprint, Error> {
-        if let Some(failure) = self.failure {
-            return Err(failure);
-        }
+    /// What it has done, and the read or write that failed.
+    pub(crate) fn into_footprint(self) -> (Footprint, Option<Error>) {
         let access = |(key, Touch { read, write })| Access {
             key,
             read: read.map(|version: Version| version.time),
             write,
         };
-        Ok(Footprint {
+        let footprint = Footprint {
             first: self.first,
             accesses: self.touched.into_iter().map(access).collect(),
             bytes: self.bytes,
-        })
+        };
+        (footprint, self.failure)
     }
 }
 

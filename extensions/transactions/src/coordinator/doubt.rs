@@ -41,6 +41,12 @@ impl Coordinator {
         self.ask_home(Step::Abort(attempt.clone()), deadline).await
     }
 
+    /// As [`abort`](Self::abort), for the holder of a lock: the partition that gave it the lock has accepted its name.
+    pub(super) async fn abort_holder(&self, held: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
+        self.hear(held.holder.name.born);
+        self.abort(&held.holder, deadline).await
+    }
+
     pub(super) async fn ask_home(&self, step: Step, deadline: Time) -> Result<Verdict, Error> {
         match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Decided(verdict) => Ok(verdict),
@@ -60,7 +66,7 @@ impl Coordinator {
                 verdict = verdict.or(Some(Verdict::Aborted));
             }
             if verdict.is_none() && self.clock.now() >= patience {
-                verdict = Some(self.abort(&held.holder, deadline).await?);
+                verdict = Some(self.abort_holder(held, deadline).await?);
             }
             if let Some(verdict) = verdict {
                 if let Some(time) = verdict.time_of(&held.holder) {

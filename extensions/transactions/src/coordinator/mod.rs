@@ -5,6 +5,7 @@ mod doubt;
 mod outbox;
 mod reading;
 mod sweeper;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,13 +16,14 @@ use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::Error as RouteError;
 
 use self::outbox::Outbox;
+use self::timing::Timing;
 use crate::config::TableConfig;
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::TransactionName;
 use crate::protocol::{Answer, Command, Query, Reply, Step, Verdict};
 use crate::route::{Freshness, Route};
-use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, sleep_until, within};
+use crate::time::{sleep_until, within};
 
 /// The longest pause before the second try; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -31,8 +33,7 @@ pub(crate) struct Coordinator {
     route: Box<dyn Route>,
     clock: Arc<dyn Clock>,
     config: TableConfig,
-    /// Takes in only what partitions have accepted, and so recovers at once when a wrong wall clock is set.
-    heard: Mutex<HybridClock>,
+    timing: Mutex<Timing>,
     prng: Mutex<Prng>,
     outbox: Outbox,
 }
@@ -45,52 +46,16 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Coordinator {
     pub(crate) fn new(route: Box<dyn Route>, clock: Arc<dyn Clock>, config: TableConfig, seed: u64) -> Self {
         let prng = Mutex::new(Prng(seed));
-        Self { route, clock, config, heard: Mutex::default(), prng, outbox: Outbox::default() }
+        let timing = Mutex::new(Timing::new(clock.wall(), clock.now()));
+        Self { route, clock, config, timing, prng, outbox: Outbox::default() }
     }
 
     pub(crate) fn deadline(&self) -> Time {
         self.clock.now() + self.config.request_deadline
     }
 
-    pub(crate) fn now(&self) -> HybridTime {
-        locked(&self.heard).peek(self.clock.wall())
-    }
-
-    fn hear(&self, time: HybridTime) {
-        locked(&self.heard).advance(time);
-    }
-
     pub(crate) fn name(&self, home: Bytes) -> TransactionName {
         TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), home }
-    }
-
-    /// With the clock-bound wait, a time that is not before the true one.
-    fn latest(&self) -> Result<Option<HybridTime>, Error> {
-        if !self.config.clock_bound_wait {
-            return Ok(None);
-        }
-        let now = IntervalClock::new(self.clock.clone()).now().ok_or(Error::NoClockBound)?;
-        Ok(Some(HybridTime::at(now.latest)))
-    }
-
-    /// The clock-bound wait, if the table has it. Returns whether it ended in time.
-    async fn wait_past(&self, moment: HybridTime, deadline: Time) -> bool {
-        let mut waits = self.config.clock_bound_wait;
-        waits &= !mutated("coordinator/no-clock-bound-wait");
-        if !waits {
-            return true;
-        }
-        let clock = IntervalClock::new(self.clock.clone());
-        within(&*self.clock, deadline, clock.wait_past(moment)).await.is_some()
-    }
-
-    /// A time that came from one partition may be a little too early for another, and is right a moment later. Any other is wrong.
-    fn clock_error(&self, refused: ClockAhead) -> Error {
-        if refused.time <= locked(&self.heard).last() {
-            Error::unavailable(refused)
-        } else {
-            Error::ClockAhead(refused)
-        }
     }
 
     fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
@@ -122,7 +87,8 @@ impl Coordinator {
         step: Step,
         deadline: Time,
     ) -> Result<Reply, RouteError> {
-        let command = Command { limits: self.config.limits(), chores: errands.chores, step };
+        let command =
+            Command { limits: self.limits_for(&step, &errands.chores), chores: errands.chores, step };
         let late = || RouteError::OutcomeUnknown { reason: "it did not answer in time".into() };
         let reply = within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(late)??;
         errands.settlements.iter().for_each(|settlement| self.count_finished(settlement));
@@ -136,6 +102,7 @@ impl Coordinator {
 
     fn hear_verdict(&self, verdict: &Verdict) {
         match verdict {
+            Verdict::Committed(_) if mutated("coordinator/own-commit-unheard") => {}
             Verdict::Committed(commit) => self.hear(commit.time),
             Verdict::Forgotten { floor } => self.hear(*floor),
             Verdict::Aborted | Verdict::Withdrawn => {}
@@ -169,6 +136,11 @@ impl Coordinator {
         tries: &mut u32,
         deadline: Time,
     ) -> Result<(), Error> {
+        if let Error::ClockAhead(refused) = error
+            && self.appeal(refused, deadline).await
+        {
+            return Ok(());
+        }
         if !error.is_transient() {
             return Err(error);
         }

@@ -28,7 +28,8 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Version, Error> {
         loop {
-            let (_, mut rows) = self.newest_rows(vec![key.clone()], freshness, deadline).await?;
+            let (closed, mut rows) = self.newest_rows(vec![key.clone()], freshness, deadline).await?;
+            self.check_closed(closed)?;
             let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
             let Some((holder, write)) = intent else { return Ok(version) };
             match self.clear(HeldKey { key, holder }, deadline).await? {
@@ -172,6 +173,7 @@ impl Coordinator {
     }
 
     async fn close(&self, key: Bytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+        self.wait_for(moment, deadline).await?;
         match self.send(Step::Close { key, moment }, deadline).await.map_err(Error::of_route)? {
             Reply::Done => Ok(()),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),

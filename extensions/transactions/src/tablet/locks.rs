@@ -1,5 +1,7 @@
 //! [`Locks`]: what prepared attempts hold until they are finished.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -74,11 +76,12 @@ impl Locks {
     }
 
     /// One key of each holder, oldest first.
-    pub(super) fn holders(&self) -> impl Iterator<Item = HeldKey> {
+    pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
         let held = |(holder, keys): (&Attempt, &Vec<Bytes>)| {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
-        self.by_holder.iter().filter_map(held)
+        let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
+        self.by_holder.range((start, Bound::Unbounded)).filter_map(held)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {

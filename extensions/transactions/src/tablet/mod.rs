@@ -3,7 +3,7 @@
 mod locks;
 mod outcomes;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod versions;
 
 use std::time::Duration;
@@ -20,7 +20,8 @@ use self::versions::Versions;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Chore, Command, Commit, Leftovers, Limits, Query, Reply, Row, Step, Verdict,
+    Access, Answer, Chore, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Row, Step,
+    Verdict,
 };
 use crate::time::{HybridClock, HybridTime};
 
@@ -28,8 +29,6 @@ use crate::time::{HybridClock, HybridTime};
 const COLLECTED_PER_KEY: usize = 4;
 /// The records that [`Step::Collect`] removes at once.
 const COLLECTED_MAX: usize = 1024;
-/// The locks, and the commits, that one answer to [`Query::Leftovers`] lists.
-const LEFTOVERS_MAX: usize = 128;
 /// A tablet with more versions leaves its node's task: a split visits them all, and would hold up heartbeats.
 const INLINE_VERSIONS_MAX: usize = 1 << 16;
 
@@ -179,10 +178,10 @@ impl Tablet {
         Answer::Rows { closed, rows: keys.into_iter().map(row).collect() }
     }
 
-    fn leftovers(&self) -> Leftovers {
+    fn leftovers(&self, after: Option<&Attempt>) -> Leftovers {
         Leftovers {
-            locks: self.locks.holders().take(LEFTOVERS_MAX).collect(),
-            unsettled: self.outcomes.unsettled().take(LEFTOVERS_MAX).collect(),
+            locks: self.locks.holders(after).take(LEFTOVERS_MAX).collect(),
+            unsettled: self.outcomes.unsettled(after).take(LEFTOVERS_MAX).collect(),
             history_since_ms: self.versions.history_since_ms(),
             outcomes_since_ms: self.outcomes.since_ms(),
         }
@@ -227,7 +226,8 @@ impl Queryable for Tablet {
             Query::Read { keys, moment } => self.read(keys, moment),
             Query::Verdict(attempt) => Answer::Verdict(self.outcomes.of(&attempt)),
             Query::Holds(held) => Answer::Holds(self.locks.holds(&held.key, &held.holder)),
-            Query::Leftovers(_) => Answer::Leftovers(self.leftovers()),
+            Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),
+            Query::MoreLeftovers { after, .. } => Answer::Leftovers(self.leftovers(Some(&after))),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! [`Outcomes`]: what a tablet remembers of transactions that are decided.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -89,12 +91,15 @@ impl Outcomes {
     }
 
     /// Oldest first.
-    pub(super) fn unsettled(&self) -> impl Iterator<Item = Unsettled> {
-        self.unsettled.iter().map(|(name, (commit, keys))| Unsettled {
-            attempt: Attempt { name: name.clone(), number: commit.number },
-            time: commit.time,
-            keys: keys.clone(),
-        })
+    pub(super) fn unsettled(&self, after: Option<&Attempt>) -> impl Iterator<Item = Unsettled> {
+        let start = after.map_or(Bound::Unbounded, |after| Bound::Included(after.name.clone()));
+        let commits =
+            self.unsettled.range((start, Bound::Unbounded)).map(|(name, (commit, keys))| Unsettled {
+                attempt: Attempt { name: name.clone(), number: commit.number },
+                time: commit.time,
+                keys: keys.clone(),
+            });
+        commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
     /// The record that goes next: when its name was born, its log time, and whether it is one of `settled`.

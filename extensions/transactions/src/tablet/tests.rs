@@ -140,7 +140,7 @@ fn a_key_is_read_as_it_was_and_never_as_its_neighbour() {
 }
 
 #[test]
-fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split() {
+pub(crate) fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split() {
     const KEYS: [&str; 5] = ["", "a", "a\0", "b", "c"];
     for seed in 0..20 {
         let (mut log, mut random) = (Log::new(), Random::new(seed));
@@ -168,7 +168,7 @@ fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_
         halves.iter_mut().for_each(|half| half.pass(LIMITS.outcome_ms + 1));
         let kept: usize = halves.iter().map(|half| half.tablet.versions.count()).sum();
         assert_eq!(kept, states[60].1.len(), "seed {seed}: one version for each value, none for a deletion");
-        assert!(halves.iter().all(|half| half.tablet.leftovers() == Leftovers::default()));
+        assert!(halves.iter().all(|half| half.tablet.leftovers(None) == Leftovers::default()));
     }
 }
 
@@ -183,7 +183,7 @@ fn a_moment_is_read_only_once_it_is_closed_and_then_nothing_is_written_at_it() {
 }
 
 #[test]
-fn readers_share_a_lock_and_a_writer_has_it_alone() {
+pub(crate) fn readers_share_a_lock_and_a_writer_has_it_alone() {
     let mut log = Log::new();
     let version = log.write(&[put("a", "1")]);
     let [one, two, writer] = ["x", "y", "z"].map(|home| log.attempt(home));
@@ -236,7 +236,7 @@ fn a_prepare_that_comes_after_its_transaction_was_aborted_locks_nothing() {
             half.prepare(&attempt, &[put(key, "1")]),
             Reply::Decided(Verdict::Forgotten { .. })
         ));
-        assert_eq!(half.tablet.leftovers(), Leftovers::default());
+        assert_eq!(half.tablet.leftovers(None), Leftovers::default());
     }
 }
 
@@ -262,11 +262,11 @@ fn a_commit_is_remembered_until_it_is_settled_however_long_that_takes() {
     log.tablet = log.tablet.split_off(b"m");
     log.pass(YEAR_MS);
     assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
-    assert_eq!(log.tablet.leftovers().unsettled[0].keys, [bytes("far")]);
+    assert_eq!(log.tablet.leftovers(None).unsettled[0].keys, [bytes("far")]);
     assert_eq!(log.apply(vec![Chore::Settle(attempt.name.clone())], Step::Abort(attempt.clone())), commit);
     log.pass(LIMITS.outcome_ms);
     assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
-    assert_eq!(log.tablet.leftovers(), Leftovers::default());
+    assert_eq!(log.tablet.leftovers(None), Leftovers::default());
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn an_outcome_that_makes_room_for_others_takes_its_name_along() {
         log.now += 1;
         log.write(&[put("a", "later")]);
     }
-    assert!(log.tablet.leftovers().outcomes_since_ms > Some(NOON + 10));
+    assert!(log.tablet.leftovers(None).outcomes_since_ms > Some(NOON + 10));
     assert!(matches!(
         log.commit(&first, &[put("a", "first")], &[]),
         Reply::Decided(Verdict::Forgotten { .. })
@@ -293,7 +293,7 @@ fn locks_go_with_their_keys_when_the_tablet_splits() {
     let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1"), put("m", "2")]) else { panic!() };
     let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
     log.finish(&attempt, Some(time));
-    assert_eq!(upper.tablet.leftovers().locks, [HeldKey { key: bytes("m"), holder: attempt.clone() }]);
+    assert_eq!(upper.tablet.leftovers(None).locks, [HeldKey { key: bytes("m"), holder: attempt.clone() }]);
     upper.finish(&attempt, Some(time));
     assert_eq!([log.value("a", None), log.value("m", None)], [Some(bytes("1")), None]);
     assert_eq!([upper.value("a", None), upper.value("m", None)], [None, Some(bytes("2"))]);

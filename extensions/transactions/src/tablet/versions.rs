@@ -50,6 +50,7 @@ impl Versions {
     /// Adds a version, which is the key's newest.
     pub(super) fn write(&mut self, key: Bytes, write: Write, time: HybridTime, now_ms: u64) {
         match self.stored(&key, HybridTime::MAX) {
+            Some(_) if write.0.is_none() && mutated("versions/deletion-ignored") => return,
             Some((_, Write(Some(replaced)))) => {
                 let bytes = VERSION_BYTES + (key.len() + replaced.len()) as u64;
                 self.history_bytes += bytes;
@@ -83,13 +84,18 @@ impl Versions {
             self.replacements.remove(&(time, key.clone()));
             let newer = (key.clone(), time);
             let older = self.values.range((key, HybridTime::ZERO)..newer.clone()).next_back();
-            if let Some(older) = older.map(|(older, _)| older.clone()) {
+            let is_deletion = self.values.get(&newer) == Some(&Write(None));
+            if let Some(older) = older.map(|(older, _)| older.clone())
+                && !(is_deletion && mutated("versions/deleted-value-returns"))
+            {
                 self.values.remove(&older);
             }
-            if self.values.get(&newer) == Some(&Write(None)) {
+            if is_deletion {
                 self.values.remove(&newer);
             }
-            if !mutated("versions/horizon-stays") {
+            if !(mutated("versions/horizon-stays")
+                || is_deletion && mutated("versions/deletion-leaves-horizon"))
+            {
                 self.horizon = self.horizon.max(time);
             }
         }

@@ -2,42 +2,66 @@
 
 use super::history::{Breach, Law};
 use super::world::{Ground, simulate};
-use super::{scenario, stories};
+use super::{clocks, scenario, stories, sweeping};
 use crate::mutation::SEEDED;
+use crate::tablet::tests as tablet;
 
 /// A bug, the law that it breaks, and the seed from which on that is looked for: any change of the code may move it.
 type Bug = (&'static str, Law, u64);
 
-const ON_THE_MODEL: [Bug; 17] = [
+const ON_THE_MODEL: [Bug; 19] = [
     ("coordinator/no-clock-bound-wait", Law::Fresh, 1),
     ("coordinator/nobody-sweeps", Law::Recovers, 0),
+    ("coordinator/own-commit-unheard", Law::Moments, 0),
     ("coordinator/reader-does-not-wait", Law::RealTime, 17),
-    ("coordinator/silence-taken-for-abort", Law::Atomic, 0),
+    ("coordinator/silence-taken-for-abort", Law::Atomic, 4),
     ("coordinator/undecided-taken-for-aborted", Law::Atomic, 0),
-    ("split/decisions-lost", Law::Atomic, 1),
-    ("split/locks-lost", Law::Atomic, 1),
+    ("split/decisions-lost", Law::Atomic, 5),
+    ("split/locks-lost", Law::Atomic, 8),
     ("table/name-ignored", Law::Once, 0),
-    ("table/refusal-unconfirmed", Law::Serializable, 1),
-    ("tablet/abort-unrecorded", Law::Once, 1),
-    ("tablet/commit-aborted", Law::Once, 1),
-    ("tablet/commit-time-unheard", Law::Moments, 22),
+    ("table/refusal-unconfirmed", Law::Serializable, 11),
+    ("tablet/abort-unrecorded", Law::Once, 2),
+    ("tablet/commit-aborted", Law::Once, 2),
     ("tablet/intent-hidden", Law::Serializable, 0),
     ("tablet/open-moment-read", Law::Serializable, 0),
-    ("tablet/reads-not-locked", Law::Serializable, 10),
+    ("tablet/reads-not-locked", Law::Serializable, 18),
     ("tablet/reads-unchecked", Law::Atomic, 0),
+    ("versions/deleted-value-returns", Law::Once, 0),
+    ("versions/deletion-ignored", Law::Once, 0),
     ("versions/horizon-stays", Law::Serializable, 0),
 ];
 
 /// Bugs that chance seldom shows.
-const IN_STORIES: [(&str, fn()); 6] = [
+const IN_STORIES: [(&str, fn()); 18] = [
     ("coordinator/settled-by-the-first", stories::who_is_told_committed_finds_it_in_every_partition),
     ("coordinator/unfinished-commit-missed", stories::who_is_told_committed_finds_it_in_every_partition),
     ("outcomes/floor-stays", stories::a_name_tells_the_outcome_on_any_host_until_it_is_too_old),
     ("outcomes/unsettled-commit-expires", stories::who_is_told_committed_finds_it_in_every_partition),
+    ("sweeper/first-page-only", sweeping::a_dead_home_delays_only_its_own_locks),
+    ("sweeper/round-waits-for-all", sweeping::a_dead_home_delays_only_its_own_locks),
+    (
+        "table/excess-keeps-name",
+        stories::a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name,
+    ),
+    ("tablet/commit-time-unheard", tablet::readers_share_a_lock_and_a_writer_has_it_alone),
     ("tablet/late-prepare-locks", stories::a_prepare_and_a_commit_that_come_after_the_abort_do_nothing),
     (
         "time/any-clock-believed",
         stories::a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time,
+    ),
+    ("timing/accepted-time-refused", clocks::a_partition_whose_majority_has_jumped_stops_no_host),
+    (
+        "timing/comparison-not-awaited",
+        clocks::transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_with_the_wait,
+    ),
+    ("timing/future-closed", clocks::with_the_wait_a_reader_of_the_future_waits_and_no_writer_does),
+    ("timing/future-passed-on", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
+    ("timing/future-written-to", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
+    ("timing/no-witness", clocks::a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_caught_up),
+    ("timing/step-followed", clocks::transactions_go_on_after_all_clocks_were_stepped_forward),
+    (
+        "versions/deletion-leaves-horizon",
+        tablet::every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split,
     ),
 ];
 
@@ -64,7 +88,7 @@ fn each_seeded_bug_breaks_its_law() {
 #[ignore = "computes for long"]
 fn seeded_bugs_break_their_laws_on_real_partitions_too() {
     assert_caught(Ground::Raft, ("tablet/open-moment-read", Law::Serializable, 1), 100);
-    assert_caught(Ground::MultiPaxos, ("tablet/commit-aborted", Law::Once, 4), 100);
+    assert_caught(Ground::MultiPaxos, ("tablet/commit-aborted", Law::Once, 5), 100);
 }
 
 #[test]

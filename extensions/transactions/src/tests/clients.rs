@@ -16,6 +16,17 @@ pub(super) const fn key(key: Key) -> [u8; 1] {
     [b'a' + key]
 }
 
+/// Where the list of a key is put aside when the key is deleted; only some keys ever are. The checkers see both parts as one list, so a
+/// deletion that is lost, early or undone shows as numbers that are missing or double.
+fn archive(of: Key) -> Option<Vec<u8>> {
+    (of % 4 == 3).then(|| [&key(of)[..], b"'"].concat())
+}
+
+/// The keys of the table that hold these lists, each in the order of its parts.
+pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
+    keys.iter().flat_map(|it| archive(*it).into_iter().chain([key(*it).to_vec()])).collect()
+}
+
 /// What the clients of all processes share.
 #[derive(Default)]
 pub(super) struct Notes {
@@ -34,6 +45,8 @@ pub(super) struct Plan {
     pub(super) appends: Vec<Key>,
     /// Its closure returns an error if the lengths of what it read add up to an odd number.
     pub(super) is_choosy: bool,
+    /// It deletes the keys that it appends to, if they have an [`archive`].
+    pub(super) deletes: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -50,16 +63,24 @@ impl From<Error> for Failure {
 
 impl Plan {
     pub(super) fn appending(number: u32, appends: &[Key]) -> Self {
-        Self { number, reads: Vec::new(), appends: appends.to_vec(), is_choosy: false }
+        Self { number, reads: Vec::new(), appends: appends.to_vec(), is_choosy: false, deletes: false }
     }
 
     async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
         let mut read = Lists::new();
         for it in self.appends.iter().chain(&self.reads) {
-            read.insert(*it, t.get(key(*it)).await?.unwrap_or_default());
-        }
-        for it in &self.appends {
-            t.put(key(*it), [&read[it][..], &[self.number]].concat())?;
+            let mut newer: Vec<u32> = t.get(key(*it)).await?.unwrap_or_default();
+            let mut older: Vec<u32> = Vec::new();
+            if let Some(archive) = archive(*it) {
+                older = t.get(archive).await?.unwrap_or_default();
+            }
+            read.insert(*it, [&older[..], &newer].concat());
+            newer.push(self.number);
+            match archive(*it).filter(|_| self.deletes) {
+                _ if !self.appends.contains(it) => {}
+                Some(archive) => t.delete(key(*it)).and_then(|()| t.put(archive, [older, newer].concat()))?,
+                None => t.put(key(*it), newer)?,
+            }
         }
         let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
         if self.is_choosy && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
@@ -74,7 +95,8 @@ impl Plan {
 }
 
 pub(super) fn lists(view: &View, keys: impl IntoIterator<Item = Key>) -> Lists {
-    keys.into_iter().map(|it| (it, view.get(key(it)).unwrap().unwrap_or_default())).collect()
+    let part = |name| view.get::<Vec<u32>>(name).unwrap().unwrap_or_default();
+    keys.into_iter().map(|it| (it, stored(&[it]).into_iter().flat_map(part).collect())).collect()
 }
 
 pub(super) struct Client {
@@ -145,7 +167,8 @@ impl Client {
         let mut appends = self.some_keys(4);
         let reads = appends.split_off(self.random.between(1, appends.len() as u64) as usize);
         let number = self.begin(Some(self.process.stamp()), appends.clone());
-        let plan = Plan { number, reads, appends, is_choosy: self.random.one_in(5) };
+        let plan =
+            Plan { number, reads, appends, is_choosy: self.random.one_in(5), deletes: self.random.one_in(2) };
         let name = self.random.one_in(2).then(|| self.table.name(key(plan.appends[0])));
         self.notes().names.extend(name.clone().map(|name| (name, plan.clone())));
         self.attempt(plan, name).await;
@@ -185,7 +208,7 @@ impl Client {
 
     async fn read(&mut self, moment: Option<HybridTime>) {
         let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
-        let names: Vec<_> = keys.iter().copied().map(key).collect();
+        let names = stored(&keys);
         let number = self.begin(moment.is_none().then(|| self.process.stamp()), Vec::new());
         let view = match moment {
             Some(moment) => self.table.read_at(moment, names).await,

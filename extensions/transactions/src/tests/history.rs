@@ -1,7 +1,8 @@
 //! [`History`]: what clients asked and were told, and the laws that it must keep.
 //!
 //! Every key holds a list, to which a transaction appends its number. So the last read tells in which order each key was written, and
-//! every other read where in that order it stands. The checkers know nothing else of the table.
+//! every other read where in that order it stands. The checkers know nothing else of the table. Some keys are deleted now and
+//! then, and their lists continue from another key: see `clients`.
 
 use std::collections::BTreeMap;
 

@@ -2,12 +2,14 @@
 
 mod bugs;
 mod clients;
+mod clocks;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod history;
 mod mischief;
 mod model;
 mod stories;
+mod sweeping;
 mod world;
 
 use std::ops::Range;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{ApplyContext, GroupId, Index, LogTime, Queryable, StateMachine};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, pending};
 use quorate_partitions::{Error, Partition};
 use testkit::Random;
 use testkit::hosts::{Process, WALL_START};
@@ -27,6 +27,10 @@ struct Group {
     /// Earlier states, with when each was replaced.
     earlier: VecDeque<(Duration, Tablet)>,
     stalled_until: Duration,
+    /// Commands get no answer at all.
+    is_silent: bool,
+    /// How far its log time is ahead of the true time.
+    ahead_ms: u64,
 }
 
 /// The groups, by the first key of each.
@@ -52,6 +56,16 @@ impl Model {
     pub(super) fn stall(&self, key: &[u8], until: Duration) {
         let start = self.start_of(key);
         self.0.lock().unwrap().get_mut(&start).unwrap().stalled_until = until;
+    }
+
+    pub(super) fn set_silent(&self, key: &[u8], is_silent: bool) {
+        let start = self.start_of(key);
+        self.0.lock().unwrap().get_mut(&start).unwrap().is_silent = is_silent;
+    }
+
+    pub(super) fn set_log_ahead(&self, key: &[u8], ahead_ms: u64) {
+        let start = self.start_of(key);
+        self.0.lock().unwrap().get_mut(&start).unwrap().ahead_ms = ahead_ms;
     }
 
     fn starts(&self) -> Vec<Bytes> {
@@ -122,10 +136,14 @@ impl Route for ModelRoute {
         async move {
             self.travel().await;
             let (keys, now) = (command.keys().cloned().collect::<Vec<_>>(), self.process.now());
-            let time = LogTime(WALL_START.0 + now.as_millis() as u64 - self.below(5));
+            if self.with_group(&keys, false, |group| group.is_silent) == Ok(true) {
+                return pending().await;
+            }
+            let time_ms = WALL_START.0 + now.as_millis() as u64 - self.below(5);
             let reply = self.with_group(&keys, true, |group| {
                 group.earlier.truncate(LAG_MAX - 1);
                 group.earlier.push_front((now, group.tablet.clone()));
+                let time = LogTime(time_ms + group.ahead_ms);
                 group.tablet.apply(ApplyContext { index: Index(1), offset: 0, time }, command)
             });
             self.travel().await;

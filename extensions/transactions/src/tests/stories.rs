@@ -1,6 +1,7 @@
 //! Scripted runs on real partitions: one fault at one step.
 
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus_api::{LogTime, Raw};
@@ -17,22 +18,22 @@ use crate::{
 };
 
 /// A key of each partition. The first is the home.
-const SPREAD: [u8; 3] = [0, 4, 8];
-const YEAR_MS: i64 = 365 * 86_400_000;
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SPREAD: [u8; 3] = [0, 4, 8];
+pub(super) const YEAR_MS: i64 = 365 * 86_400_000;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-fn world(ground: Ground) -> World {
+pub(super) fn world(ground: Ground) -> World {
     let mut world = World::new(Scenario::new(ground, 1));
     world.sim.run_for(3 * SECOND);
     world
 }
 
-fn append(world: &mut World, host: u64, number: u32, keys: &[u8]) -> Result<Lists, Failure> {
+pub(super) fn append(world: &mut World, host: u64, number: u32, keys: &[u8]) -> Result<Lists, Failure> {
     let plan = Plan::appending(number, keys);
     world.on(host, |app| plan.run(app.table, None))
 }
 
-fn all(keys: &[u8], list: &[u32]) -> Lists {
+pub(super) fn all(keys: &[u8], list: &[u32]) -> Lists {
     keys.iter().map(|key| (*key, list.to_vec())).collect()
 }
 
@@ -308,13 +309,71 @@ fn a_transaction_over_a_limit_writes_nothing_even_if_its_closure_goes_on() {
     assert_eq!(world.read(1, 0..KEYS).unwrap().into_values().flatten().count(), 0);
 }
 
+/// A result without a byte form.
+#[derive(PartialEq, Debug, serde::Deserialize)]
+struct Shapeless(bool);
+
+impl serde::Serialize for Shapeless {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if self.0 { Err(serde::ser::Error::custom("it has no form")) } else { to.serialize_bool(false) }
+    }
+}
+
+/// The commit of an earlier call under the name arrives during the call that fails, or after it.
+#[test]
+pub(super) fn a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name() {
+    type Outcome = (Shapeless, Vec<u8>);
+    type Flaw = fn(&mut Transaction) -> Result<Outcome, Error>;
+    const FINE: Outcome = (Shapeless(false), Vec::new());
+    let flaws: [Flaw; 4] = [
+        |t| t.put(vec![0; KEY_BYTES_MAX + 1], ()).map(|()| FINE),
+        |t| t.put("b", Shapeless(true)).map(|()| FINE),
+        |_| Ok((Shapeless(false), vec![0; TRANSACTION_BYTES_MAX])),
+        |_| Ok((Shapeless(true), Vec::new())),
+    ];
+    let mut world = world(Ground::Model);
+    for (flaw, arrives_during) in flaws.into_iter().flat_map(|flaw| [(flaw, false), (flaw, true)]) {
+        let name = world.sim.app(1).unwrap().table.name("a");
+        let (sent, kept) = (name.clone(), Arc::new(Mutex::new(None)));
+        let keeper = kept.clone();
+        world.pranks().script = Some(Box::new(move |command| {
+            is_commit(command)
+                .then(|| *keeper.lock().unwrap() = Some(command.clone()))
+                .map(|()| Prank::DieBefore)
+        }));
+        world.sim.spawn(1, async move |app, _| {
+            app.table.transact_as(&sent, async |t| t.put("a", ()).map(|()| FINE)).await
+        });
+        assert!(world.sim.run_until(SECOND, |sim| sim.process(1).is_none()));
+        world.sim.start(1);
+        world.pranks().script = None;
+        let late = kept.lock().unwrap().take().unwrap();
+        let (ended, reply) = world.on(2, async move |app| {
+            let (route, early) = (app.route.clone(), late.clone());
+            let work = async move |t: &mut Transaction| {
+                if arrives_during {
+                    route.propose(early).await.unwrap();
+                }
+                flaw(t)
+            };
+            (app.table.transact_as(&name, work).await, app.route.propose(late).await)
+        });
+        if arrives_during {
+            assert_eq!(ended, Ok(FINE));
+        } else {
+            assert!(matches!(ended, Err(Error::TooLarge { .. } | Error::Encoding { .. })), "{ended:?}");
+            assert_eq!(reply, Ok(Reply::Decided(Verdict::Withdrawn)));
+        }
+    }
+}
+
 #[test]
 fn options_that_contradict_each_other_are_refused() {
     let world = world(Ground::Model);
     let process = world.sim.process(1).unwrap();
     let refusal = |config| {
         let route = Box::new(world.model.route(&process));
-        Table::start(route, std::sync::Arc::new(process.clock()), config).unwrap_err().to_string()
+        Table::start(route, Arc::new(process.clock()), config).unwrap_err().to_string()
     };
     assert!(refusal(TableConfig::default().lock_timeout(10 * SECOND)).contains("lock_timeout"));
     assert!(refusal(TableConfig::default().outcome_retention(10 * SECOND)).contains("outcome_retention"));

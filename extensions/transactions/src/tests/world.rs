@@ -12,7 +12,7 @@ use storage_file::FileLogs;
 use testkit::Random;
 use testkit::hosts::{Boot, Fault, Process, Setup, Simulation};
 
-use super::clients::{Client, KEYS, Notes, key, lists};
+use super::clients::{Client, KEYS, Notes, key, lists, stored};
 use super::files::Files;
 use super::history::{Breach, Key, Law, Lists, require};
 use super::mischief::{Mischief, Pranks};
@@ -160,7 +160,7 @@ impl World {
 
     pub(super) fn read(&mut self, host: u64, keys: impl IntoIterator<Item = Key>) -> Result<Lists, Error> {
         let keys: Vec<Key> = keys.into_iter().collect();
-        let names: Vec<_> = keys.iter().copied().map(key).collect();
+        let names = stored(&keys);
         self.on(host, |app| async move { Ok(lists(&app.table.read(names).await?, keys)) })
     }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::mutation::mutated;
+use crate::time::millis;
 
 const COUNTER_BITS: u32 = 16;
 const MILLIS_MAX: u64 = u64::MAX >> COUNTER_BITS;
@@ -66,6 +67,13 @@ pub struct ClockAhead {
     pub time: HybridTime,
     /// How far it is ahead of the clock that refused it.
     pub by: Duration,
+}
+
+impl ClockAhead {
+    /// What the clock showed that refused it.
+    pub(crate) fn clock(self) -> LogTime {
+        LogTime(self.time.wall().0.saturating_sub(millis(self.by)))
+    }
 }
 
 /// A clock by which an effect is always later than its cause, and which stays near the wall clock.

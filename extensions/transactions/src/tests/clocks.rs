@@ -1,0 +1,171 @@
+//! Scripted runs in which wall clocks are stepped, or a reader asks for the future.
+
+use std::time::Duration;
+
+use consensus_api::LogTime;
+use testkit::hosts::WALL_START;
+
+use super::clients::{Failure, Plan, key, lists};
+use super::stories::{SECOND, SPREAD, YEAR_MS, all, append, world};
+use super::world::{BOUND, Ground, HOSTS, Scenario, World};
+use crate::{Error, HybridTime};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// How far a table's clock is ahead of the true time.
+fn ahead_ms(world: &World, host: u64) -> i64 {
+    let shown = world.sim.app(host).unwrap().table.now().wall();
+    shown.0.cast_signed() - moment_in(world, Duration::ZERO).wall().0.cast_signed()
+}
+
+fn moment_in(world: &World, time: Duration) -> HybridTime {
+    HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + time).as_millis() as u64))
+}
+
+fn with_the_wait(ground: Ground) -> World {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(ground, 1) });
+    world.sim.run_for(3 * SECOND);
+    world
+}
+
+/// Each host appends its number under a name, and reads it at its own time.
+fn all_hosts_work(world: &mut World, keys: &'static [u8]) {
+    for host in 1..=HOSTS {
+        let view = world.on(host, async move |app| {
+            let name = app.table.name(key(keys[0]));
+            Plan::appending(host as u32, keys).run(app.table.clone(), Some(name)).await.unwrap();
+            app.table.read_at(app.table.now(), keys.iter().copied().map(key)).await.unwrap()
+        });
+        assert!(lists(&view, keys.iter().copied()).values().all(|list| list.last() == Some(&(host as u32))));
+    }
+}
+
+#[test]
+pub(super) fn transactions_go_on_after_all_clocks_were_stepped_forward() {
+    const STEP_MS: i64 = 15_000;
+    let mut world = world(Ground::Raft);
+    (1..=HOSTS).for_each(|host| world.sim.set_wall(host, STEP_MS, None));
+    all_hosts_work(&mut world, &SPREAD);
+
+    // This one has not seen the step.
+    world.sim.kill(4);
+    world.sim.start(4);
+    world.sim.run_for(3 * SECOND);
+    assert!(ahead_ms(&world, 4) >= STEP_MS);
+    append(&mut world, 4, 5, &SPREAD).unwrap();
+    all_hosts_work(&mut world, &SPREAD);
+
+    world.sim.run_for(60 * SECOND);
+    assert!((1..=HOSTS).all(|host| ahead_ms(&world, host) >= STEP_MS), "all are back at their wall clocks");
+    all_hosts_work(&mut world, &SPREAD);
+}
+
+#[test]
+pub(super) fn a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_caught_up() {
+    let mut world = world(Ground::Model);
+    (1..=HOSTS).for_each(|host| world.sim.set_wall(host, HOUR_MS, None));
+    world.model.set_log_ahead(&key(0), HOUR_MS.cast_unsigned());
+    world.sim.run_for(SECOND);
+    assert!((1..=HOSTS).all(|host| ahead_ms(&world, host) > HOUR_MS - 1000));
+    all_hosts_work(&mut world, &SPREAD[1..]);
+}
+
+#[test]
+pub(super) fn transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_with_the_wait() {
+    for (mut world, bound) in [(world(Ground::Raft), None), (with_the_wait(Ground::MultiPaxos), Some(BOUND))]
+    {
+        append(&mut world, 1, 9, &SPREAD[..1]).unwrap();
+        (1..=HOSTS).for_each(|host| world.sim.set_wall(host, 7 * 24 * HOUR_MS, bound));
+        all_hosts_work(&mut world, &SPREAD);
+    }
+}
+
+#[test]
+fn a_lone_clock_that_is_an_hour_ahead_goes_by_log_time_and_moves_nobodys() {
+    let mut world = world(Ground::Model);
+    world.sim.set_wall(1, HOUR_MS, None);
+    all_hosts_work(&mut world, &SPREAD);
+    world.sim.kill(1);
+    world.sim.start(1);
+    world.sim.run_for(SECOND / 10);
+    let name = world.sim.app(1).unwrap().table.name(key(0));
+    let refused = world.on(1, |app| Plan::appending(9, &SPREAD).run(app.table, Some(name)));
+    assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "{refused:?}");
+    world.sim.run_for(SECOND);
+    all_hosts_work(&mut world, &SPREAD);
+    assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
+}
+
+/// Two hosts of the partition of key 0 are a year ahead for a while, and it takes their time. The partition of key 4 has only one
+/// of the two. Returns a host that never was ahead.
+fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
+    let map = world.sim.app(1).unwrap().partitions.unwrap().map();
+    let hosts = |of| map.placement(map.group_of(&key(of)).unwrap()).unwrap().hosts().to_vec();
+    let (first, other) = (hosts(0), hosts(4));
+    let outsider = *first.iter().find(|host| !other.contains(host)).unwrap();
+    let wrong = [outsider, *first.iter().find(|host| **host != outsider).unwrap()].map(|host| host.0);
+    wrong.iter().for_each(|host| world.sim.set_wall(*host, YEAR_MS, bound));
+    let has_jumped = (0..10).any(|_| {
+        world.sim.run_for(SECOND);
+        world.on(wrong[0], async |app| app.table.read_at(app.table.now(), [key(0)]).await).is_ok()
+    });
+    assert!(has_jumped);
+    wrong.iter().for_each(|host| world.sim.set_wall(*host, 0, bound));
+    (1..=HOSTS).find(|host| !wrong.contains(host)).unwrap()
+}
+
+#[test]
+pub(super) fn a_partition_whose_majority_has_jumped_stops_no_host() {
+    let mut world = world(Ground::Raft);
+    let host = jump_a_majority(&mut world, None);
+    world.read(host, [0]).unwrap();
+    append(&mut world, host, 1, &[4]).unwrap();
+
+    // What shows the later of two commits of one table shows the earlier.
+    append(&mut world, host, 2, &[0]).unwrap();
+    let between = world.sim.app(host).unwrap().table.now();
+    append(&mut world, host, 3, &[4]).unwrap();
+    let view = world.on(host, async move |app| app.table.read_at(between, [key(0), key(4)]).await);
+    assert_eq!(lists(&view.unwrap(), [0, 4]), [(0, vec![2]), (4, vec![1])].into());
+    all_hosts_work(&mut world, &SPREAD);
+
+    world.sim.set_wall(host, 2 * YEAR_MS, None);
+    let refused = append(&mut world, host, 9, &SPREAD);
+    assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "a lone clock: {refused:?}");
+    world.sim.set_wall(host, 0, None);
+    all_hosts_work(&mut world, &SPREAD);
+    assert!(ahead_ms(&world, host) < YEAR_MS + HOUR_MS);
+}
+
+#[test]
+pub(super) fn with_the_wait_a_partition_in_the_future_delays_no_other() {
+    let mut world = with_the_wait(Ground::Raft);
+    jump_a_majority(&mut world, Some(BOUND));
+    for host in 1..=HOSTS {
+        world.read(host, [0]).unwrap();
+        let refused = append(&mut world, host, 9, &[0, 4]);
+        assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "{refused:?}");
+        append(&mut world, host, host as u32, &[4]).unwrap();
+        assert!(ahead_ms(&world, host) < 1000);
+    }
+    assert_eq!(world.read(1, [4]), Ok(all(&[4], &[1, 2, 3, 4])));
+}
+
+#[test]
+pub(super) fn with_the_wait_a_reader_of_the_future_waits_and_no_writer_does() {
+    let mut world = with_the_wait(Ground::Raft);
+    let moment = moment_in(&world, 3 * SECOND);
+    let reader = world.sim.spawn(1, async move |app, _| app.table.read_at(moment, SPREAD.map(key)).await);
+    world.sim.run_for(SECOND / 2);
+    for host in 1..=2 {
+        let began = world.sim.now();
+        append(&mut world, host, host as u32, &SPREAD).unwrap();
+        assert!(world.sim.now() < began + SECOND / 2 && !reader.is_over());
+    }
+    assert!(world.sim.run_until(3 * SECOND, |_| reader.is_over()));
+    assert_eq!(lists(&reader.take().unwrap().unwrap(), SPREAD), all(&SPREAD, &[1, 2]));
+
+    let beyond_the_deadline = moment_in(&world, 6 * SECOND);
+    let refused = world.on(1, async move |app| app.table.read_at(beyond_the_deadline, [key(0)]).await);
+    assert!(matches!(refused, Err(Error::ClockAhead(_))), "{refused:?}");
+}
