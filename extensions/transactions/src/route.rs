@@ -15,7 +15,7 @@ use crate::tablet::Tablet;
 /// Which state may answer a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Freshness {
-    /// That of any replica, however old. It costs no round, and wakes no group.
+    /// That of any replica, however old. It costs no round.
     Any,
     Linearizable,
 }

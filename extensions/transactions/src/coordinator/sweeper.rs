@@ -1,6 +1,6 @@
 //! The sweeper: ends what dead coordinators left in the partitions that this host leads, and has idle ones collect their garbage.
 //!
-//! It looks at the local replica, which wakes no group, and writes only where something is left. A round waits for no write, so a
+//! It looks at the local replica, and writes only where something is left. A round waits for no write, so a
 //! partition that does not answer delays only what needs that partition.
 
 use std::collections::{BTreeMap, BTreeSet};
