@@ -2,7 +2,7 @@
 # Measures three members of Debian's etcd, and three of examples/kv, side by side on this machine: one disk, both synced,
 # each over its own protocol; and beside them a single redis-server that neither syncs nor replicates, as what a server can do
 # here at best. `etcd.sh --rounds 5 --seconds 2` prints the table. Needs root once, to install etcd-server and redis-server.
-# PROFILE=dev builds quickly, only to see that it runs.
+# PROFILE=dev builds quickly, only to see that it runs. KV, an absolute path, names a quorate-kv that is built already.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -14,9 +14,9 @@ fi >&2
 profile=${PROFILE:-release}
 built=${profile/#dev/debug}
 cargo build --locked --profile "$profile" -q --bin served
-cargo build --locked --profile "$profile" -q --manifest-path ../../Cargo.toml -p quorate-kv
+[ -n "${KV:-}" ] || cargo build --locked --profile "$profile" -q --manifest-path ../../Cargo.toml -p quorate-kv
 target=$(cargo metadata --format-version 1 --no-deps | grep -o '"target_directory":"[^"]*"' | cut -d'"' -f4)
-kv_target=${CARGO_TARGET_DIR:-../../target}
+kv=${KV:-${CARGO_TARGET_DIR:-../../target}/$built/quorate-kv}
 
 data=$(mktemp -d)
 started=()
@@ -35,7 +35,7 @@ for id in 1 2 3; do
         --listen-peer-urls "http://127.0.0.1:2380$id" --initial-advertise-peer-urls "http://127.0.0.1:2380$id" \
         --initial-cluster "$members" --initial-cluster-state new >"$data/etcd-$id.log" 2>&1 &
     started+=($!)
-    "$kv_target/$built/quorate-kv" node --id $id --data "$data/kv-$id" --listen "127.0.0.1:2640$id" \
+    "$kv" node --id $id --data "$data/kv-$id" --listen "127.0.0.1:2640$id" \
         --peer-listen "127.0.0.1:2700$id" "${peers[@]}" >"$data/kv-$id.log" 2>&1 &
     started+=($!)
 done

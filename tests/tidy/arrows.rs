@@ -62,8 +62,9 @@ const ARROWS: [(&str, &[&str], &[&str]); 16] = [
 ];
 
 /// Programs, tests and measurements: no crate builds on them, so they may use all of ours.
-const LEAVES: [&str; 9] = [
+const LEAVES: [&str; 10] = [
     "quorate-tests",
+    "unified",
     "benches",
     "examples",
     "quorate-kv",

@@ -1,4 +1,6 @@
-//! `.ci/run` runs what `cargo test` leaves out.
+//! `.ci/run` runs what `cargo test` leaves out, and builds third-party crates once.
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -16,6 +18,54 @@ fn left_out(package: &Value, script: &str) -> Vec<String> {
     let words: Vec<&str> = script.split_whitespace().collect();
     let unnamed = names.filter(|name| !words.windows(2).any(|pair| pair == ["--test", *name]));
     unnamed.map(|name| format!(".ci/run: does not run the long test {name}")).collect()
+}
+
+/// The third-party crates that these packages use, and the features that they ask for, as `crate/feature`.
+fn asked_for<'a>(packages: impl IntoIterator<Item = &'a Value>) -> BTreeSet<String> {
+    let dependencies = packages.into_iter().filter_map(|of| of["dependencies"].as_array()).flatten();
+    let mut asked = BTreeSet::new();
+    for dependency in dependencies.filter(|dependency| dependency["path"].is_null()) {
+        let name = dependency["name"].as_str().unwrap_or_default();
+        let features = dependency["features"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        asked.extend(features.map(|feature| format!("{name}/{feature}")).chain([name.to_owned()]));
+    }
+    asked
+}
+
+/// Where the package `unified` differs from what all others ask for together.
+fn not_unified(packages: &[Value]) -> Vec<String> {
+    let (unified, others): (Vec<_>, Vec<_>) = packages.iter().partition(|of| of["name"] == "unified");
+    let (unified, others) = (asked_for(unified), asked_for(others));
+    let in_full = |asked: &str| {
+        asked.split_once('/').is_some_and(|(name, _)| unified.contains(&format!("{name}/full")))
+    };
+    let lacking = others.difference(&unified).filter(|asked| !in_full(asked));
+    let lacking = lacking.map(|asked| format!("tests/unified/Cargo.toml: lacks {asked}"));
+    let unused =
+        unified.difference(&others).map(|had| format!("tests/unified/Cargo.toml: nobody uses {had}"));
+    lacking.chain(unused).collect()
+}
+
+#[test]
+fn third_party_crates_are_built_with_the_same_features_in_every_step() {
+    assert_none(not_unified(&packages()));
+}
+
+#[test]
+fn a_feature_that_is_not_unified_is_complained_about() {
+    let package = |of: &str, on: &str, features: &[&str]| {
+        let dependency = serde_json::json!({ "name": on, "features": features });
+        serde_json::json!({ "name": of, "dependencies": [dependency] })
+    };
+    let complaints = |ours: Value, unified: Value| not_unified(&[ours, unified]).join("; ");
+    let lacking = complaints(package("a", "clap", &["env"]), package("unified", "clap", &[]));
+    assert_eq!(lacking, "tests/unified/Cargo.toml: lacks clap/env");
+    let unused = complaints(package("a", "clap", &[]), package("unified", "clap", &["env"]));
+    assert_eq!(unused, "tests/unified/Cargo.toml: nobody uses clap/env");
+    assert_eq!(
+        complaints(package("a", "tokio", &["rt", "full"]), package("unified", "tokio", &["full"])),
+        ""
+    );
 }
 
 #[test]
