@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use consensus_api::{GroupId, StartError, Time};
+use futures::future::OptionFuture;
 use node::{Choice, GroupBuilder, Host};
 
 use crate::error::Error;
@@ -71,8 +72,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
         let (me, mut failures) = (self.site.id, Vec::new());
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             if placement.has_replica_on(me) && self.site.replica(group).is_none() {
-                if mutated("keeper/new-group-begun-anew") && placement.stage == Stage::Opening {
-                    let _ = self.host.remove(group).await;
+                if mutated("keeper/new-group-begun-anew") {
+                    let is_new = placement.stage == Stage::Opening;
+                    OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
                 }
                 failures.extend(self.start(group, placement).err().map(|error| (group, error.to_string())));
                 // Thousands of starts must not hold up the groups that run already.

@@ -212,8 +212,8 @@ impl Table {
         };
         // Nothing is written. That may rest on values that never stood together, or on what an earlier call has committed.
         self.confirm(&footprint, deadline).await?;
-        if refusal.is_err() && mutated("table/excess-keeps-name") {
-            name = None;
+        if mutated("table/excess-keeps-name") {
+            name = name.filter(|_| refusal.is_ok());
         }
         let Some(name) = name else { return refusal };
         let earlier = self.coordinator.withdraw(name, deadline).await?;

@@ -101,8 +101,10 @@ impl Coordinator {
     }
 
     fn hear_verdict(&self, verdict: &Verdict) {
+        if mutated("coordinator/own-commit-unheard") {
+            return;
+        }
         match verdict {
-            Verdict::Committed(_) if mutated("coordinator/own-commit-unheard") => {}
             Verdict::Committed(commit) => self.hear(commit.time),
             Verdict::Forgotten { floor } => self.hear(*floor),
             Verdict::Aborted | Verdict::Withdrawn => {}

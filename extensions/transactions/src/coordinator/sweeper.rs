@@ -105,7 +105,8 @@ impl Coordinator {
             all.locks.append(&mut page.locks);
             all.unsettled.append(&mut page.unsettled);
             all = Leftovers { locks: all.locks, unsettled: all.unsettled, ..page };
-            let goes_on = self.clock.now() < deadline && !mutated("sweeper/first-page-only");
+            let mut goes_on = self.clock.now() < deadline;
+            goes_on &= !mutated("sweeper/first-page-only");
             let Some(after) = last.filter(|_| goes_on) else { break };
             query = Query::MoreLeftovers { key: key.clone(), after };
         }

@@ -40,11 +40,10 @@ impl Coordinator {
         let wall = self.clock.wall();
         let mut timing = locked(&self.timing);
         // With the wait, a time that is certainly far in the future would hold up every commit that it is passed on to.
-        if self.config.clock_bound_wait
-            && self.is_too_far(timing.heard.last().wall(), wall)
-            && !mutated("timing/future-passed-on")
-            && let Ok(Some(latest)) = self.latest()
-        {
+        let mut is_harmful =
+            self.config.clock_bound_wait && self.is_too_far(timing.heard.last().wall(), wall);
+        is_harmful &= !mutated("timing/future-passed-on");
+        if is_harmful && let Ok(Some(latest)) = self.latest() {
             timing.heard = HybridClock::default();
             timing.heard.advance(latest);
         }
@@ -59,9 +58,12 @@ impl Coordinator {
 
     /// The time to go by, if log time may have yet to catch up with the wall clock. The wait needs the true time, and takes no other.
     fn instead_of(&self, wall: LogTime, timing: &Timing) -> Option<LogTime> {
+        if mutated("timing/step-followed") {
+            return None;
+        }
         let (then, since) = timing.anchor;
         // Mostly the anchor is a moment old, which spares a look at the monotonic clock.
-        if !self.is_too_far(wall, then) || self.config.clock_bound_wait || mutated("timing/step-followed") {
+        if !self.is_too_far(wall, then) || self.config.clock_bound_wait {
             return None;
         }
         let steady = LogTime(then.0.saturating_add(millis(self.clock.now().since(since))));
@@ -134,7 +136,10 @@ impl Coordinator {
 
     /// Each log catches up by itself. Returns whether another partition vouches for the time.
     async fn ask_witness(&self, moment: HybridTime, deadline: Time) -> bool {
-        if self.config.clock_bound_wait || mutated("timing/no-witness") {
+        if mutated("timing/no-witness") {
+            return false;
+        }
+        if self.config.clock_bound_wait {
             return false;
         }
         let is_accepted = self.send(Step::Close { key: WITNESS, moment }, deadline).await == Ok(Reply::Done);
@@ -148,8 +153,8 @@ impl Coordinator {
     async fn await_comparison(&self, deadline: Time) -> bool {
         let again = self.clock.now() + COMPARISON_PAUSE;
         let spent = self.config.request_deadline.saturating_sub(deadline.since(again));
-        let is_worth_it = spent < COMPARED_WITHIN.min(self.config.request_deadline)
-            && !mutated("timing/comparison-not-awaited");
+        let mut is_worth_it = spent < COMPARED_WITHIN.min(self.config.request_deadline);
+        is_worth_it &= !mutated("timing/comparison-not-awaited");
         if is_worth_it {
             sleep_until(&*self.clock, again).await;
         }
@@ -158,11 +163,9 @@ impl Coordinator {
 
     /// Refuses, with the clock-bound wait, a partition's time that no commit could wait out.
     pub(super) fn check_closed(&self, time: HybridTime) -> Result<(), Error> {
-        if self.config.clock_bound_wait
-            && self.is_too_far(time.wall(), self.clock.wall())
-            && !mutated("timing/future-written-to")
-            && let Some(latest) = self.latest()?
-        {
+        let mut is_ahead = self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
+        is_ahead &= !mutated("timing/future-written-to");
+        if is_ahead && let Some(latest) = self.latest()? {
             let by = Duration::from_millis(time.wall().millis_since(latest.wall()));
             return Err(Error::ClockAhead(ClockAhead { time, by }));
         }
@@ -196,9 +199,11 @@ impl Coordinator {
 
     /// With the clock-bound wait, waits until the moment may have come. If it were closed earlier, all commits would wait for it.
     pub(super) async fn wait_for(&self, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+        if mutated("timing/future-closed") {
+            return Ok(());
+        }
         while let Some(latest) = self.latest()?
             && latest.wall() < moment.wall()
-            && !mutated("timing/future-closed")
         {
             let by = Duration::from_millis(moment.wall().millis_since(latest.wall()));
             if by > self.config.clock_ahead_max || self.clock.now() + by > deadline {

@@ -49,8 +49,10 @@ impl Versions {
 
     /// Adds a version, which is the key's newest.
     pub(super) fn write(&mut self, key: Bytes, write: Write, time: HybridTime, now_ms: u64) {
+        if mutated("versions/deletion-ignored") {
+            let Write(Some(_)) = write else { return };
+        }
         match self.stored(&key, HybridTime::MAX) {
-            Some(_) if write.0.is_none() && mutated("versions/deletion-ignored") => return,
             Some((_, Write(Some(replaced)))) => {
                 let bytes = VERSION_BYTES + (key.len() + replaced.len()) as u64;
                 self.history_bytes += bytes;
@@ -85,17 +87,20 @@ impl Versions {
             let newer = (key.clone(), time);
             let older = self.values.range((key, HybridTime::ZERO)..newer.clone()).next_back();
             let is_deletion = self.values.get(&newer) == Some(&Write(None));
-            if let Some(older) = older.map(|(older, _)| older.clone())
-                && !(is_deletion && mutated("versions/deleted-value-returns"))
-            {
+            let mut older = older.map(|(older, _)| older.clone());
+            if mutated("versions/deleted-value-returns") {
+                older = older.filter(|_| !is_deletion);
+            }
+            if let Some(older) = older {
                 self.values.remove(&older);
             }
             if is_deletion {
                 self.values.remove(&newer);
+                if mutated("versions/deletion-leaves-horizon") {
+                    continue;
+                }
             }
-            if !(mutated("versions/horizon-stays")
-                || is_deletion && mutated("versions/deletion-leaves-horizon"))
-            {
+            if !mutated("versions/horizon-stays") {
                 self.horizon = self.horizon.max(time);
             }
         }
