@@ -81,6 +81,7 @@ mod serde_snapshot;
 mod session;
 mod shown;
 mod simple_log;
+mod small_queue;
 mod snapshot_storage;
 mod state_machine;
 mod time;
@@ -128,6 +129,8 @@ pub use record::RecordError;
 pub use serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use session::{SessionId, SessionOp};
 pub use simple_log::{Simple, SimpleLog, SimpleReader};
+#[doc(hidden)]
+pub use small_queue::SmallQueue;
 pub use snapshot_storage::{
     Delivery, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
 };

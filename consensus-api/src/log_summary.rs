@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::{Entry, EntryKind, Generation, Index, Op, SnapshotMark};
 
@@ -34,7 +35,7 @@ pub struct LogSummary {
     /// The commit index when it was last written; a hint.
     pub watermark: Index,
     /// The entries, in ascending order; a gap between runs is a hole in the log.
-    runs: Vec<Run>,
+    runs: SmallVec<[Run; 1]>,
     /// The membership entries, in ascending order.
     memberships: Vec<Entry>,
 }
@@ -108,8 +109,8 @@ impl LogSummary {
     pub fn put(&mut self, entry: &Entry) {
         let (index, generation) = (entry.index, entry.generation);
         if index > self.compacted {
+            let is_last = self.last() < index;
             self.insert_range(Run { first: index, last: index, generation });
-            let is_last = self.memberships.last().is_none_or(|old| old.index < index);
             if is_last && entry.kind != EntryKind::Membership {
                 return; // nearly always
             }
@@ -127,7 +128,9 @@ impl LogSummary {
     pub fn put_run(&mut self, run: Run) {
         let first = run.first.max(self.compacted.next());
         if first <= run.last {
-            self.memberships.retain(|old| old.index < first || old.index > run.last);
+            if first <= self.last() {
+                self.memberships.retain(|old| old.index < first || old.index > run.last);
+            }
             self.insert_range(Run { first, ..run });
         }
     }
@@ -144,9 +147,6 @@ impl LogSummary {
         }
         self.remove_range(run.first..run.last.next());
         let at = self.runs.partition_point(|other| other.last < run.first);
-        if self.runs.len() < 4 {
-            self.runs.reserve_exact(1); // a host has thousands of logs with one run
-        }
         self.runs.insert(at, run);
         self.join(at + 1);
         self.join(at);
@@ -173,7 +173,8 @@ impl LogSummary {
         let (low, high) = (self.runs[start], self.runs[end - 1]);
         let below = (low.first < range.start).then(|| Run { last: range.start.prev(), ..low });
         let above = (high.last >= range.end).then_some(Run { first: range.end, ..high });
-        self.runs.splice(start..end, below.into_iter().chain(above));
+        self.runs.drain(start..end);
+        self.runs.insert_many(start, below.into_iter().chain(above));
     }
 
     fn truncate_from(&mut self, from: Index) {
@@ -185,6 +186,7 @@ impl LogSummary {
         if upto > self.compacted {
             self.remove_range(Index::ZERO..upto.next());
             self.memberships.retain(|entry| entry.index > upto);
+            self.runs.shrink_to_fit();
             self.compacted = upto;
             self.compacted_generation = generation;
         }

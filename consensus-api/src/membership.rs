@@ -292,6 +292,13 @@ impl Membership {
         Some(incoming.min(quorum::majority_reached(&self.all.outgoing, scratch, reached)?))
     }
 
+    /// Whether one is an unchanged clone of the other. Unlike `==`, it reads none of the members.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.all, &other.all) && self.effective_from == other.effective_from
+    }
+
     /// Whether both have the same voters, outgoing voters and learners, regardless of details.
     pub fn has_same_members(&self, other: &Self) -> bool {
         (&self.all.voters, &self.all.outgoing, &self.all.learners)

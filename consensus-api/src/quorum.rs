@@ -32,6 +32,11 @@ pub fn majority_reached<V: Ord + Copy>(
     scratch: &mut Vec<V>,
     mut reached: impl FnMut(NodeId) -> V,
 ) -> Option<V> {
+    if let &[a, b, c] = members {
+        let (a, b, c) = (reached(a), reached(b), reached(c));
+        let (high, low) = (a.max(b), a.min(b));
+        return [high.max(c), high.min(c).max(low), low.min(c)].get(needed(3) - 1).copied();
+    }
     scratch.clear();
     scratch.extend(members.iter().map(|member| reached(*member)));
     scratch.sort_unstable_by(|a, b| b.cmp(a));

@@ -71,14 +71,18 @@ impl Raft {
             return false;
         }
         // Only a conflict removes entries: an old message must not truncate what newer ones appended.
-        if first.index <= self.log.last() {
+        let mut may_change_members = first.index <= self.log.last();
+        if may_change_members {
             self.log.write(now, Op::TruncateFrom(first.index), effects);
         }
         for entry in new {
+            may_change_members |= entry.kind == EntryKind::Membership;
             let body = std::mem::take(&mut entry.body);
             self.log.append(now, Entry { body, ..*entry }, effects);
         }
-        self.refresh_membership(effects);
+        if may_change_members {
+            self.refresh_membership(effects);
+        }
         true
     }
 

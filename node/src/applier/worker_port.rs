@@ -16,6 +16,7 @@ use crate::applier::worker::{ApplyWorkOf, Feedback, PackedWorker, Work, Worker};
 use crate::handle::ticket::ReadTicket;
 use crate::options::ApplyOn;
 use crate::panics::caught;
+use crate::prefetch::prefetch;
 use crate::replica::ApplyWork;
 
 pub(crate) struct WorkerPort<S: StateMachine> {
@@ -80,6 +81,12 @@ impl<S: StateMachine> WorkerPort<S> {
     /// Whether the worker is on the node's task, and so has no work.
     pub(crate) const fn is_idle(&self) -> bool {
         matches!(self.executor, Executor::Inline(_))
+    }
+
+    pub(crate) fn prefetch_parts(&self) {
+        if let Executor::Inline(worker) = &self.executor {
+            prefetch(&**worker);
+        }
     }
 
     /// `None` unless it [is idle](Self::is_idle).

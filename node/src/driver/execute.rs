@@ -25,15 +25,11 @@ pub(crate) enum Submission {
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Carries out the replica's outputs. Returns whether the replica has learned anything meanwhile, from which more may follow.
     pub(crate) fn carry_out(&mut self, now: &mut Time) -> bool {
-        let written = self.write(now);
-        let refused = self.send(*now);
+        let written = self.replica.work().write.is_some() && self.write(now);
+        let refused = !self.replica.frames().is_empty() && self.send(*now);
         let applied = self.apply(*now);
-        let out = self.replica.outputs();
-        let (fails, acts) = (out.failed.len() + out.failed_reads.len() > 0, !out.actions.is_empty());
-        if fails {
+        if self.replica.has_rare_outputs() {
             self.answer_failed();
-        }
-        if acts {
             self.act(*now);
         }
         written || refused || applied
@@ -41,7 +37,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Gives the log the next batch. Returns whether that is durable already, as it is in memory.
     fn write(&mut self, now: &mut Time) -> bool {
-        if self.replica.work().write.is_none() || self.postpones() {
+        if self.postpones() {
             return false;
         }
         let Some((seq, batch)) = self.replica.work().write.take() else { return false };
@@ -56,7 +52,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.is_log_ignored = self.replica.is_economising()
                 && self.replica.standing().role == Role::Leader
                 && self.replica.engine().membership().voters().len() > 1
-                && !self.replica.outputs().frames.is_empty();
+                && !self.replica.frames().is_empty();
             if !self.is_log_ignored {
                 self.inputs.poll_log(&mut self.log);
             }
@@ -76,7 +72,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         // The task of a host sends the frames before it starts the log.
         if self.submission == Submission::BehindFrames
             && self.tenancy.is_none()
-            && !self.replica.outputs().frames.is_empty()
+            && !self.replica.frames().is_empty()
         {
             self.submission = Submission::Postponed;
         }
@@ -84,9 +80,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     /// Gives the state machine its work. Returns whether anything is done already.
+    #[inline]
     fn apply(&mut self, now: Time) -> bool {
         let feedback = &mut self.inputs.feedback;
-        let (out, mut is_there) = (self.replica.work(), self.worker.resume(feedback));
+        let (out, mut is_there) =
+            (self.replica.work(), self.worker.is_idle() || self.worker.resume(feedback));
         if !out.apply.is_empty() {
             is_there &= self.worker.apply(&mut out.apply, feedback);
         }
@@ -96,12 +94,17 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         if !is_there {
             self.replica.stop("the thread of its state machine is gone".to_owned());
         }
-        self.take_reports(now)
+        let has_reports = !self.inputs.feedback.is_empty();
+        if has_reports {
+            self.take_reports(now);
+        }
+        has_reports
     }
 
     /// Answers the commands and reads that end without the state machine.
+    #[cold]
     pub(crate) fn answer_failed(&mut self) {
-        let out = self.replica.outputs();
+        let out = self.replica.rare_outputs();
         for (ticket, error) in out.failed.drain(..) {
             self.meter.failed(&error);
             ticket.fail(error);
@@ -114,8 +117,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Does the rare things: answers operators, tells the transport about the members, and starts to read from the log or to read and write
     /// pieces of snapshots.
+    #[cold]
     pub(crate) fn act(&mut self, now: Time) {
-        for action in std::mem::take(&mut self.replica.outputs().actions) {
+        for action in std::mem::take(&mut self.replica.rare_outputs().actions) {
             match action {
                 // The caller may be gone: the outcome is the same.
                 Action::AnswerAdmin(ticket, result) => {
@@ -153,13 +157,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Sends frames. Returns whether the transport refused any, from which the replica may have drawn conclusions.
     fn send(&mut self, now: Time) -> bool {
-        let frames = &mut self.replica.outputs().frames;
-        if frames.is_empty() {
-            return false;
-        }
-        std::mem::swap(frames, &mut self.frames);
+        let mut frames = std::mem::take(self.replica.frames());
         let (mut blocked, mut refused) = (None, false);
-        for frame in self.frames.drain(..) {
+        for frame in frames.drain(..) {
             let (lane, bytes) = (frame.lane, frame.frame.len());
             // After a forwarded proposal that has to be retried no other is sent, so that they keep their order.
             let sent = match blocked.filter(|_| frame.forwards.is_some()) {
@@ -175,6 +175,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             } else {
                 self.meter.sent(lane, bytes);
             }
+        }
+        if self.replica.frames().is_empty() {
+            *self.replica.frames() = frames;
         }
         refused
     }

@@ -17,6 +17,7 @@ use crate::handle::budget::Budget;
 use crate::handle::channel::Receiver;
 use crate::handle::request::Request;
 use crate::handle::share::Issuer;
+use crate::prefetch::prefetch_room;
 use crate::replica::Load;
 use crate::status::RUNTIME_GONE;
 
@@ -104,12 +105,24 @@ impl<S: StateMachine> Inputs<S> {
         }
     }
 
-    /// From now on all sources wake this task.
-    pub(crate) fn wakes(&mut self, task: &Waker) {
+    /// From now on all sources wake this task. On a host the [usual ones](Self::expect_usual) do so directly: a waker of their own would
+    /// cost a cache miss, and polling them costs less.
+    pub(crate) fn wakes(&mut self, task: &Waker, is_hosted: bool) {
         let Sources { handles, transport, worker, loading, chunks, log } = &mut self.readiness;
-        for source in [handles, transport, worker, loading, chunks, log] {
+        for source in [worker, loading, chunks] {
             source.wakes(task);
         }
+        for source in [handles, transport, log] {
+            if is_hosted { *source = Readiness::direct(task) } else { source.wakes(task) }
+        }
+    }
+
+    pub(crate) fn prefetch_parts(&self) {
+        self.intake.from_handles.prefetch_parts();
+        self.readiness.worker.prefetch_parts();
+        prefetch_room(&self.requests, 1);
+        prefetch_room(&self.arrivals, 2);
+        prefetch_room(&self.feedback, 1);
     }
 
     pub(crate) fn load(&mut self, loading: Loading) {
@@ -137,9 +150,11 @@ impl<S: StateMachine> Inputs<S> {
         self.readiness.log.expect();
     }
 
-    /// The transport has frames, though it has not woken the task.
-    pub(crate) const fn expect_frames(&mut self) {
+    /// Handles, transport and log are polled, whichever has woken the task.
+    pub(crate) const fn expect_usual(&mut self) {
+        self.readiness.handles.expect();
         self.readiness.transport.expect();
+        self.readiness.log.expect();
     }
 
     /// Polls the log, if it may have news.

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use consensus_api::{
     Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
@@ -39,7 +40,8 @@ use crate::driver::timer::DriverTimer;
 use crate::groups::tenancy::Tenancy;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::{Meter, Reading};
-use crate::replica::{OutgoingFrame, Replica};
+use crate::prefetch::prefetch;
+use crate::replica::Replica;
 
 /// A running node.
 pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
@@ -64,8 +66,8 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     /// Until the task is woken by something else, it is not woken by the log.
     pub(crate) is_log_ignored: bool,
     pub(crate) gathering: Gathering,
-    /// Frames on their way out.
-    pub(crate) frames: Vec<OutgoingFrame>,
+    /// What the wall clock showed, and until when that will do.
+    wall: (LogTime, Time),
     /// The task that its sources wake.
     task: Waker,
     /// Set for a group of a host.
@@ -103,6 +105,8 @@ pub(crate) struct Stopping {
 const ROUNDS_MAX: usize = 16;
 /// How often the replica advances before the sources are polled again.
 const ADVANCES_MAX: usize = 4;
+/// Log time counts milliseconds, so the wall clock is not read more often than this.
+const WALL_READ_EVERY: Duration = Duration::from_micros(250);
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     pub(crate) fn new(
@@ -128,26 +132,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             submission: Submission::default(),
             is_log_ignored: false,
             gathering: Gathering::default(),
-            frames: Vec::new(),
+            wall: (LogTime::ZERO, Time::ZERO),
             task: Waker::noop().clone(),
             tenancy,
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
-        if !self.task.will_wake(cx.waker()) {
-            self.task = cx.waker().clone();
-            self.inputs.wakes(cx.waker());
-            self.timer.wakes(cx.waker());
-        }
-        if self.log.room() != Room::Ample {
-            // A log without a thread of its own looks for room when it is polled.
-            self.inputs.expect_log();
-        }
-        if self.tenancy.as_mut().is_some_and(Tenancy::begin_turn) {
-            self.inputs.expect_frames();
-        }
-        self.is_log_ignored = false;
+        self.begin_turn(cx.waker());
         let takes_requests = !self.gathers(cx);
         if self.submission == Submission::Postponed {
             self.submission = Submission::AtOnce;
@@ -169,7 +161,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             }
             self.is_log_ignored = false;
             // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
-            let (mut now, wall) = (self.clock.now(), self.clock.wall());
+            let (mut now, wall) = self.read_clocks();
             self.take_notices(now);
             self.take_in(now, wall);
             self.review_rest(now);
@@ -202,6 +194,42 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         self.yield_once(cx);
         Poll::Pending
+    }
+
+    fn begin_turn(&mut self, task: &Waker) {
+        if self.tenancy.is_some() {
+            prefetch(self);
+            self.prefetch_parts();
+        }
+        if !self.task.will_wake(task) {
+            self.task.clone_from(task);
+            self.inputs.wakes(task, self.tenancy.is_some());
+            self.timer.wakes(task);
+        }
+        if let Some(tenancy) = &mut self.tenancy {
+            tenancy.begin_turn();
+            self.inputs.expect_usual();
+        } else if self.log.room() != Room::Ample {
+            // A log without a thread of its own looks for room when it is polled.
+            self.inputs.expect_log();
+        }
+        self.is_log_ignored = false;
+    }
+
+    fn prefetch_parts(&self) {
+        self.tenancy.iter().for_each(Tenancy::prefetch_parts);
+        self.inputs.prefetch_parts();
+        self.timer.prefetch_parts();
+        self.replica.prefetch_parts();
+        self.worker.prefetch_parts();
+    }
+
+    fn read_clocks(&mut self) -> (Time, LogTime) {
+        let now = self.clock.now();
+        if now >= self.wall.1 {
+            self.wall = (self.clock.wall(), now + WALL_READ_EVERY);
+        }
+        (now, self.wall.0)
     }
 
     /// Whether requests stay in their channel for another turn of the runtime. Only for a log that has a sync to wait for.
@@ -250,7 +278,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Gives the replica the events that have come.
     fn take_in(&mut self, now: Time, wall: LogTime) {
-        self.take_requests(now);
+        if self.inputs.abandoned || !self.inputs.requests.is_empty() {
+            self.take_requests(now);
+        }
         let mut has_connection_changed = false;
         for arrival in self.inputs.arrivals.drain(..) {
             if let Arrival::Frame { frame, .. } = &arrival {
@@ -264,19 +294,20 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         if has_connection_changed {
             self.replica.connections_changed(now, &self.transport.peers());
         }
-        self.take_reports(now);
+        if !self.inputs.feedback.is_empty() {
+            self.take_reports(now);
+        }
         if self.inputs.has_fetched() {
             self.take_fetched(now);
         }
-        self.take_durable(now);
+        if self.inputs.durable.is_some() {
+            self.take_durable(now);
+        }
         self.replica.set_room(self.log.room());
     }
 
-    /// Takes in what the state machine has done. Returns whether there was anything.
-    fn take_reports(&mut self, now: Time) -> bool {
-        if self.inputs.feedback.is_empty() {
-            return false;
-        }
+    /// Takes in what the state machine has done.
+    fn take_reports(&mut self, now: Time) {
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
                 Feedback::Applied(index) => self.replica.applied(index),
@@ -292,7 +323,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 Feedback::Failed(failure) => self.replica.stop(failure.0),
             }
         }
-        true
     }
 
     /// Takes in how far the log is durable. Returns whether there is news.
@@ -312,6 +342,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     /// Takes in entries that were read from the log, and the progress of snapshots.
+    #[cold]
     fn take_fetched(&mut self, now: Time) {
         for (load, entries) in self.inputs.loaded.drain(..) {
             self.replica.loaded(now, &load, entries);

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use crate::prefetch::prefetch;
+
 /// The waker for one source. Only a source that has used it is polled again, because polling often costs more than what the source brings.
 pub(crate) struct Readiness {
-    flag: Arc<WakeFlag>,
-    /// The same, as the source takes it.
+    /// `None` if the source has the task's own waker, and is [expected](Self::expect) in every turn.
+    flag: Option<Arc<WakeFlag>>,
+    /// What the source gets.
     waker: Waker,
     /// True until a poll returns `Pending`; only then has the source our waker.
     may_have_more: bool,
@@ -33,14 +36,23 @@ impl Wake for WakeFlag {
 impl Default for Readiness {
     /// Wakes no task yet.
     fn default() -> Self {
-        Self::of(Waker::noop())
+        Self::direct(Waker::noop())
     }
 }
 
 impl Readiness {
     fn of(task: &Waker) -> Self {
         let flag = Arc::new(WakeFlag { is_set: AtomicBool::new(false), task: task.clone() });
-        Self { waker: flag.clone().into(), flag, may_have_more: true }
+        Self { waker: flag.clone().into(), flag: Some(flag), may_have_more: true }
+    }
+
+    /// For a source that is polled in every turn of this task.
+    pub(crate) fn direct(task: &Waker) -> Self {
+        Self { flag: None, waker: task.clone(), may_have_more: true }
+    }
+
+    pub(crate) fn prefetch_parts(&self) {
+        self.flag.iter().for_each(|flag| prefetch(&flag.is_set));
     }
 
     /// From now on it wakes this task. If that is another one than before, the source gets the new waker when it is polled next.
@@ -52,7 +64,7 @@ impl Readiness {
 
     /// Whether it wakes this task already.
     fn is_of(&self, task: &Waker) -> bool {
-        self.flag.task.will_wake(task)
+        self.flag.as_ref().is_some_and(|flag| flag.task.will_wake(task))
     }
 
     /// The source has to be polled even if it has not woken the task.
@@ -61,10 +73,11 @@ impl Readiness {
     }
 
     /// Polls the source, if it may have anything. After a poll without a result the source wakes the task once it has one.
+    #[inline]
     pub(crate) fn ask<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-        if self.flag.is_set.load(Ordering::Relaxed) {
+        if let Some(flag) = self.flag.as_ref().filter(|flag| flag.is_set.load(Ordering::Relaxed)) {
             // Before the poll, because the source may wake the task again meanwhile.
-            self.may_have_more |= self.flag.is_set.swap(false, Ordering::Acquire);
+            self.may_have_more |= flag.is_set.swap(false, Ordering::Acquire);
         }
         if !self.may_have_more {
             return Poll::Pending;
@@ -87,7 +100,7 @@ mod tests {
     #[test]
     fn a_source_is_polled_until_it_has_nothing_and_again_once_it_wakes() {
         let (sender, mut source) = unbounded();
-        let (mut readiness, mut asked) = (Readiness::default(), 0);
+        let (mut readiness, mut asked) = (Readiness::of(Waker::noop()), 0);
         let mut ask = |readiness: &mut Readiness| {
             let answer = readiness.ask(|cx| {
                 asked += 1;
@@ -118,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_source_that_wakes_while_it_is_polled_is_polled_again() {
-        let (mut readiness, mut asked) = (Readiness::default(), 0);
+        let (mut readiness, mut asked) = (Readiness::of(Waker::noop()), 0);
         for _ in 0..3 {
             let answer = readiness.ask(|cx| {
                 asked += 1;

@@ -25,6 +25,10 @@ impl DriverTimer {
         self.source.wakes(task);
     }
 
+    pub(crate) fn prefetch_parts(&self) {
+        self.source.prefetch_parts();
+    }
+
     pub(crate) fn set_no_later_than(&mut self, deadline: Time) {
         self.set = self.set.min(deadline);
     }

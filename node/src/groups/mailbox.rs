@@ -1,12 +1,11 @@
 //! [`Mailbox`]: what has come for one group, and what its host wants of it.
 
-use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Generation, NodeId, Time};
+use consensus_api::{Arrival, Generation, NodeId, SmallQueue, Time};
 
 use crate::message::peer_message;
 use crate::panics::lock;
@@ -46,7 +45,7 @@ pub(crate) struct Mailbox {
 
 #[derive(Default, Debug)]
 struct Mail {
-    arrivals: VecDeque<Arrival>,
+    arrivals: SmallQueue<Arrival>,
     bytes: usize,
     waker: Option<Waker>,
     /// It has been woken since it last found the mailbox empty.
@@ -115,11 +114,9 @@ impl Mailbox {
         !mail.arrivals.is_empty()
     }
 
-    /// Lets so many of the engine's next messages wait. Returns whether any have.
-    pub(crate) fn set_unhurried(&self, messages: usize) -> bool {
-        let mut mail = lock(&self.mail);
-        mail.unhurried = messages;
-        !mail.arrivals.is_empty()
+    /// Lets so many of the engine's next messages wait.
+    pub(crate) fn set_unhurried(&self, messages: usize) {
+        lock(&self.mail).unhurried = messages;
     }
 
     /// Drops all arrivals, and returns their bytes.

@@ -23,6 +23,7 @@ use crate::groups::mailbox::Notices;
 use crate::groups::post::Claim;
 use crate::groups::tenancy::listings::Listed;
 use crate::panics::lock;
+use crate::prefetch::prefetch;
 use crate::replica::Replica;
 use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
@@ -144,9 +145,15 @@ impl Tenancy {
         notices.has(Notices::STOP)
     }
 
-    /// At the start of a turn. Returns whether frames have come that did not wake the task.
-    pub(crate) fn begin_turn(&mut self) -> bool {
-        std::mem::take(&mut self.is_unhurried) && self.claim.0.mailbox.set_unhurried(0)
+    pub(crate) fn prefetch_parts(&self) {
+        prefetch(&*self.claim.0.mailbox);
+    }
+
+    /// At the start of a turn: from now on every frame wakes the task.
+    pub(crate) fn begin_turn(&mut self) {
+        if std::mem::take(&mut self.is_unhurried) {
+            self.claim.0.mailbox.set_unhurried(0);
+        }
     }
 
     /// At the end of a turn. On a busy host, the acknowledgements that follow those of a quorum wait for the leader's next turn.

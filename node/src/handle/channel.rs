@@ -3,13 +3,14 @@
 //! A node by itself has tokio's, in which senders take no lock. That keeps a few KiB of blocks even while it is empty. So a group of a host,
 //! which may be one of ten thousand, has a queue under a lock instead.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use consensus_api::SmallQueue;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
 use crate::panics::lock;
+use crate::prefetch::prefetch;
 
 /// The one sender that keeps the channel open.
 pub(crate) enum Sender<T> {
@@ -29,7 +30,7 @@ pub(crate) enum Receiver<T> {
 }
 
 pub(crate) struct Queue<T> {
-    items: VecDeque<T>,
+    items: SmallQueue<T>,
     waker: Option<Waker>,
     /// By either end.
     is_closed: bool,
@@ -41,7 +42,7 @@ pub(crate) fn of_blocks<T>() -> (Sender<T>, Receiver<T>) {
 }
 
 pub(crate) fn of_a_queue<T>() -> (Sender<T>, Receiver<T>) {
-    let queue = Arc::new(Mutex::new(Queue { items: VecDeque::new(), waker: None, is_closed: false }));
+    let queue = Arc::new(Mutex::new(Queue { items: SmallQueue::new(), waker: None, is_closed: false }));
     (Sender::Queue(queue.clone()), Receiver::Queue(queue))
 }
 
@@ -124,11 +125,11 @@ impl<T> Receiver<T> {
             Self::Queue(queue) => {
                 let mut queue = lock(queue);
                 let count = queue.items.len().min(limit);
-                items.extend(queue.items.drain(..count));
                 if count > 0 || queue.is_closed {
+                    items.extend(queue.items.take(count));
                     return Poll::Ready(count);
                 }
-                queue.waker = Some(cx.waker().clone());
+                queue.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
                 Poll::Pending
             }
         }
@@ -141,8 +142,14 @@ impl<T> Receiver<T> {
         if !queue.items.is_empty() || queue.is_closed {
             return Poll::Ready(());
         }
-        (queue.items, queue.waker) = (VecDeque::new(), Some(cx.waker().clone()));
+        (queue.items, queue.waker) = (SmallQueue::new(), Some(cx.waker().clone()));
         Poll::Pending
+    }
+
+    pub(crate) fn prefetch_parts(&self) {
+        if let Self::Queue(queue) = self {
+            prefetch(&**queue);
+        }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -31,7 +31,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if let Some(members) = membership_in(&entry) {
                 self.members.removal.learn(self.cx.now, entry.index, members);
             }
-            self.members.removal.reached(self.cx.now, next);
+            if !self.members.is_steady() {
+                self.members.removal.reached(self.cx.now, next);
+            }
             self.requests.forwarding.clocks.pass_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
                 self.version_agreed(version);
@@ -120,11 +122,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Has the log trimmed behind a new snapshot of this node, as far as other members allow. Without a new one: behind the last, once they
     /// need less.
+    #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
         let Apply { queue, retention, .. } = &mut self.apply;
-        if new.is_none() && retention.kept_behind.is_none() {
-            return; // nearly always
-        }
         // On a full disk, room comes first.
         let needed = if self.log.disk_space.is_full() {
             NOWHERE

@@ -51,6 +51,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Ok(opened) => opened,
             Err(error) => return self.note(format!("node {from} sent an invalid frame: {error}")),
         };
+        match message {
+            PeerMessage::Engine(message)
+                if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
+            {
+                self.engine_message(from, message, attachment); // nearly always
+            }
+            message => self.any_message((from, store), message, attachment),
+        }
+    }
+
+    /// Takes a message from any disk.
+    fn any_message(
+        &mut self,
+        (from, store): (NodeId, StoreId),
+        message: PeerMessage<E::Message>,
+        attachment: Attachment,
+    ) {
         let (in_force, cx) = (self.engine.membership(), &mut self.cx);
         match message {
             PeerMessage::StoreQuery => {
@@ -64,6 +81,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::GivenState(state) => self.members.given_state_received(from, state, cx),
             PeerMessage::Readmit { lost } => self.members.readmit(from, (lost, store), in_force, cx),
+            _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
+                self.member_message((from, store), message, attachment);
+            }
             // The messages among members are not for a disk that cannot vote yet.
             _ if self.members.bootstrap.is_some() || !self.members.admits(from, store, in_force, cx) => {}
             message => {
@@ -95,14 +115,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let own = self.cx.identity.incarnation;
         let (in_force, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::Engine(message) => {
-                if let Some(mut entries) = self.decode(from, attachment) {
-                    if self.log.disk_space.can_take(&entries) {
-                        self.step(Event::Message { from, message, entries: &mut entries });
-                    }
-                    self.buffers.entries = entries;
-                }
-            }
+            PeerMessage::Engine(message) => self.engine_message(from, message, attachment),
             PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
             PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
                 if incarnation == own {
@@ -153,6 +166,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             | PeerMessage::StoreVerdict { .. }
             | PeerMessage::GivenState(_)
             | PeerMessage::Readmit { .. } => {} // taken before, from any disk
+        }
+    }
+
+    fn engine_message(&mut self, from: NodeId, message: E::Message, attachment: Attachment) {
+        if attachment.len() == 0 {
+            self.step(Event::Message { from, message, entries: &mut [] });
+        } else if let Some(mut entries) = self.decode(from, attachment) {
+            if self.log.disk_space.can_take(&entries) {
+                self.step(Event::Message { from, message, entries: &mut entries });
+            }
+            self.buffers.entries = entries;
         }
     }
 

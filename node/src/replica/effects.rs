@@ -23,7 +23,7 @@ pub(crate) struct OwnEntries<M> {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Gives the engine an event, and carries out its effects.
     pub(crate) fn step(&mut self, event: Event<'_, E::Message>) {
-        if self.stopped.is_some() || self.members.bootstrap.is_some() {
+        if self.stopped.is_some() || self.members.is_bootstrapping() {
             return;
         }
         self.step_engine(event);
@@ -51,12 +51,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn step_engine(&mut self, event: Event<'_, E::Message>) {
         self.engine.step(self.cx.now, event, &mut self.effects);
         self.cx.follow(self.engine.standing());
+        self.members.follow(&self.cx.standing, self.engine.membership());
     }
 
+    #[inline]
     fn carry_out(&mut self) {
-        if self.effects.is_empty() {
-            return;
+        if !self.effects.is_empty() {
+            self.carry_out_effects();
         }
+    }
+
+    fn carry_out_effects(&mut self) {
         self.log.take_writes(&mut self.effects);
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
@@ -91,6 +96,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// A snapshot from a peer replaces everything up to its index.
+    #[cold]
     fn install_snapshot(&mut self, mark: SnapshotMark) {
         self.members.removal.learn(self.cx.now, mark.index, mark.membership.clone());
         // It may contain proposals of its generation or an earlier one, which then never appear as entries.
@@ -143,7 +149,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Sends the messages whose write is durable by now, unless what they assert is no longer true.
+    #[inline]
     pub(crate) fn release_held(&mut self) {
+        if self.log.writes.may_release() {
+            self.send_released();
+        }
+    }
+
+    fn send_released(&mut self) {
         while let Some(held) = self.log.writes.release() {
             let mut still_true = self.engine.still_true(&held.message);
             still_true |= mutated("node/held-message-sent-though-overwritten");

@@ -59,6 +59,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Continues to bootstrap the cluster, if this node is doing that. It can vote only when the initial state is on disk.
+    #[cold]
     pub(crate) fn continue_bootstrap(&mut self) {
         let Some(initial) = self.members.continue_bootstrap(&mut self.cx) else { return };
         if self.members.initial_state.begins_saving(self.apply.queue.takes_snapshots()) {
@@ -99,6 +100,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Finds out whether this node was removed. If so, no request waits for a leader.
+    #[cold]
     pub(crate) fn check_removal(&mut self) {
         if !E::CAPABILITIES.membership_change {
             return;
@@ -111,9 +113,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Asks the others for their versions, and has a later one agreed on if all run it.
+    #[cold]
     pub(crate) fn exchange_versions(&mut self) {
+        let is_bootstrapping = self.members.is_bootstrapping();
         let (in_force, versions) = (self.engine.membership(), &mut self.members.versions);
-        let is_bootstrapping = self.members.bootstrap.is_some();
         if !is_bootstrapping {
             versions.greet_all(in_force, &mut self.cx);
         }
@@ -124,11 +127,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Asks for the members' addresses if this node may lack some, and keeps those in the log up to date if it leads.
+    #[cold]
     pub(crate) fn maintain_addresses(&mut self) {
         if !E::CAPABILITIES.membership_change {
             return;
         }
-        let (in_force, members, cx) = (self.engine.membership(), &mut self.members, &mut self.cx);
+        let (in_force, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
         let peers = &mut members.peers;
         peers.discovery.discover(in_force, &members.versions, cx);
         let has_news = std::mem::take(&mut peers.discovery.is_news);
@@ -141,6 +145,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let proposal = cx.proposal(ADDRESSES);
             self.step(Event::ChangeMembership { proposal, membership });
         }
+    }
+
+    /// Tells the transport of changes among the members, and finds out whether they are steady.
+    #[cold]
+    pub(crate) fn review_members(&mut self) {
+        let in_force = self.engine.membership();
+        self.members.peers.update(self.cx.now, (in_force, self.log.commit), &mut self.cx.actions);
+        self.members.review(in_force, &self.cx);
     }
 
     /// Takes an admin request. `ticket` comes back in [`Action::AnswerAdmin`](crate::replica::Action::AnswerAdmin) with its outcome.
@@ -157,6 +169,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Hands admin requests to the leader, and ends those whose timeout is over.
+    #[cold]
     pub(crate) fn run_admin_requests(&mut self) {
         let removed = self.removal().map(|removal| removal.at);
         for sequence in self.members.admin.run(self.engine.membership(), removed, &mut self.cx) {

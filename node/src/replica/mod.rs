@@ -37,11 +37,12 @@ pub use outputs::{
 pub use recovery::Start;
 
 use crate::message::digest;
+use crate::prefetch::prefetch_room;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
 use crate::replica::context::{Context, hand_on};
 use crate::replica::log::LogState;
-use crate::replica::members::Members;
+use crate::replica::members::steady::WatchedMembers;
 use crate::replica::requests::Requests;
 pub(crate) use crate::replica::requests::proposals::NODE_STOPPED;
 use crate::replica::requests::proposals::Unawaited;
@@ -76,7 +77,7 @@ pub struct Replica<E: Engine, P, R> {
     apply: Apply,
     requests: Requests<P, R>,
     transfers: SnapshotTransfers,
-    members: Members<E::Options>,
+    members: WatchedMembers<E::Options>,
     defers_commit_notice: bool,
     stopped: Option<String>,
     buffers: Buffers<E::Message>,
@@ -136,56 +137,93 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         (self.cx.now, self.cx.wall) = (now, wall);
-        self.continue_bootstrap();
-        let (ticks, is_awake) = (self.cx.activity != Activity::Resting, self.cx.activity == Activity::Awake);
-        if ticks
-            && now >= self.engine.deadline().max(self.cx.thrift.ticks_from)
-            && self.members.may_act(self.engine.membership(), &self.cx)
-        {
+        debug_assert!(
+            !self.members.is_steady() || self.members.have_no_work(self.engine.membership(), &self.cx),
+            "members that count as steady are so"
+        );
+        self.tend_members(Self::continue_bootstrap);
+        if now >= self.tick_at() {
             // The state machine may have restored a newer snapshot than the engine knows of.
             let known = self.apply.queue.applied().min(self.cx.standing.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
         }
         self.requests.forwarding.pause.pass(now);
-        if is_awake {
-            self.exchange_versions();
+        if self.cx.activity == Activity::Awake {
+            self.tend_members(Self::exchange_versions);
         }
-        if self.members.bootstrap.is_none() {
-            self.offer_leadership_if_full();
-            self.check_removal();
+        if !self.members.is_bootstrapping() {
+            self.advance_as_member(now);
+        }
+        self.tend_members(Self::run_admin_requests);
+        if self.requests.proposals.has_late(now) {
+            self.requests.proposals.expire(now);
+        }
+        if !self.requests.reads.have_no_work() {
+            self.end_reads();
+        }
+        if self.out.write.is_none() {
+            if !self.log.writes.is_writing() {
+                self.log.disk_silent_since = now;
+            }
+            if !self.log.writes.is_idle() {
+                self.out.write = self.log.writes.next_write();
+            }
+            self.release_held();
+        }
+        self.tend_members(Self::review_members);
+        self.log.shrink_cache(self.apply.queue.is_restoring());
+    }
+
+    /// The part of [`advance`](Self::advance) that needs a disk that can vote.
+    #[inline]
+    fn advance_as_member(&mut self, now: Time) {
+        if self.log.disk_space.is_full() {
+            self.offer_leadership();
+        }
+        self.tend_members(Self::check_removal);
+        if self.requests.proposals.has_late(now) {
             self.requests.proposals.expire_unproposed(now);
-            if is_awake {
-                self.maintain_addresses();
+        }
+        if self.cx.activity == Activity::Awake {
+            self.tend_members(Self::maintain_addresses);
+            self.exchange_clocks();
+            if !self.members.is_steady() || !self.requests.proposals.is_idle() {
                 self.propose_queued();
             }
-            self.begin_reads();
-            self.retry_transfers();
-            self.trim_log(None);
-            self.apply.answer_snapshot_waiters(&mut self.cx);
-            self.apply_committed();
-            if !self.defers_commit_notice && self.has_news() {
-                self.step(Event::Lull);
-            }
         }
-        self.run_admin_requests();
-        self.requests.proposals.expire(now);
-        self.requests.reads.expire(now);
+        if !self.requests.reads.have_no_work() {
+            self.begin_reads();
+        }
+        if !self.transfers.are_none() {
+            self.retry_transfers();
+        }
+        if self.apply.retention.kept_behind.is_some() {
+            self.trim_log(None);
+        }
+        self.apply.answer_snapshot_waiters(&mut self.cx);
+        self.apply_committed();
+        if !self.defers_commit_notice && self.has_news() {
+            self.step(Event::Lull);
+        }
+    }
+
+    /// Does this work for the members, unless they are steady, as they nearly always are.
+    #[inline]
+    fn tend_members(&mut self, work: fn(&mut Self)) {
+        if !self.members.is_steady() {
+            work(self);
+        }
+    }
+
+    /// Ends the reads that are late, and hands out those that the state machine can answer.
+    fn end_reads(&mut self) {
+        self.requests.reads.expire(self.cx.now);
         let mut applied = self.apply.queue.applied();
         if mutated("node/read-before-applied") {
             applied = Index(u64::MAX);
         }
         self.requests.reads.ready(applied, &mut self.out.reads);
-        if self.out.write.is_none() {
-            if !self.log.writes.is_writing() {
-                self.log.disk_silent_since = now;
-            }
-            self.out.write = self.log.writes.next_write();
-            self.release_held();
-        }
-        let members = (self.engine.membership(), self.log.commit);
-        self.members.peers.update(now, members, &mut self.cx.actions);
-        self.log.shrink_cache(self.apply.queue.is_restoring());
     }
 
     /// Whether [`advance`](Self::advance) leaves [news](Self::has_news) to the entries that may follow soon. Off at first.
@@ -197,6 +235,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     pub fn outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.frames, &mut self.out.frames);
+        self.rare_outputs()
+    }
+
+    /// Like [`outputs`](Self::outputs), for failures and actions.
+    pub(crate) fn rare_outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.actions, &mut self.out.actions);
         hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
         hand_on(&mut self.requests.reads.failed, &mut self.out.failed_reads);
@@ -206,6 +249,37 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Like [`outputs`](Self::outputs), for the next write and the work of the state machine, which need not be collected first.
     pub(crate) const fn work(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
+    }
+
+    /// Like [`outputs`](Self::outputs), for the frames alone.
+    #[inline]
+    pub(crate) fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
+        debug_assert!(self.out.frames.is_empty(), "frames are taken from one place");
+        &mut self.cx.frames
+    }
+
+    /// Whether there are failures or actions.
+    #[inline]
+    pub(crate) fn has_rare_outputs(&self) -> bool {
+        let Self { cx, requests, out, .. } = self;
+        let uncollected = cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
+        uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
+    }
+
+    /// Asks the processor for what a write needs outside of this value.
+    #[inline]
+    pub(crate) fn prefetch_parts(&self) {
+        // The voters are kept with the disks of the members.
+        prefetch_room(self.engine.membership().voters(), 24);
+        prefetch_room(&self.cx.frames, 2);
+        prefetch_room(&self.effects.sends, 2);
+        prefetch_room(&self.out.apply, 1);
+        if self.cx.leads() {
+            prefetch_room(&self.effects.proposals, 1);
+            prefetch_room(&self.buffers.sent, 2);
+        } else {
+            prefetch_room(&self.buffers.entries, 1);
+        }
     }
 
     /// Stops: nothing more is accepted, written or sent. All waiting requests end with an error.

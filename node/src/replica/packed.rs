@@ -11,6 +11,7 @@ use crate::replica::apply::PackedApply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
 use crate::replica::members::PackedMembers;
+use crate::replica::members::steady::WatchedMembers;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::Outputs;
 use crate::replica::requests::PackedRequests;
@@ -37,7 +38,7 @@ pub(crate) struct PackedReplica<E> {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Whether it is idle, and the driver has carried out all its outputs.
     pub(crate) fn may_pack(&mut self) -> bool {
-        self.is_idle() && self.effects.is_empty() && self.outputs().is_empty()
+        self.is_idle() && self.effects.is_empty() && self.cx.frames.is_empty() && self.outputs().is_empty()
     }
 
     pub(crate) fn pack(mut self) -> PackedReplica<E> {
@@ -70,7 +71,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             compacted: log.compacted,
             apply: apply.pack(),
             requests: requests.pack(),
-            members: members.pack(),
+            members: members.into_inner().pack(),
         }
     }
 }
@@ -103,7 +104,7 @@ impl<E: Engine> PackedReplica<E> {
             apply: apply.unpack(&options),
             requests: requests.unpack(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
-            members: members.unpack(&options),
+            members: WatchedMembers::new(members.unpack(&options)),
             defers_commit_notice: false,
             stopped: None,
             buffers: Buffers::default(),

@@ -16,9 +16,10 @@ const GATHERED_BYTES_MAX: usize = 64 << 10;
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes what is queued: here if this node leads, else through the leader. Without a reachable leader it stays queued.
     pub(crate) fn propose_queued(&mut self) {
-        self.exchange_clocks();
         let (in_force, proposals) = (self.engine.membership(), &mut self.requests.proposals);
-        if !self.members.versions.forms.refuse_unreadable(in_force, proposals, &mut self.cx) {
+        if !self.members.is_steady()
+            && !self.members.versions.forms.refuse_unreadable(in_force, proposals, &mut self.cx)
+        {
             return;
         }
         while self.requests.proposals.may_propose()
@@ -55,7 +56,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Advances log time, and asks the other voters for their clocks when due.
-    fn exchange_clocks(&mut self) {
+    #[inline]
+    pub(crate) fn exchange_clocks(&mut self) {
         let timing = self.cx.options.timing;
         // Without a leader there is no election first, so the others get more time to answer.
         let patience = if E::CAPABILITIES.leader {
@@ -155,10 +157,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// While the disk is full: refuses what is queued, and from time to time offers leadership to other members.
-    pub(crate) fn offer_leadership_if_full(&mut self) {
-        if !self.log.disk_space.is_full() {
-            return;
-        }
+    #[cold]
+    pub(crate) fn offer_leadership(&mut self) {
         self.requests.proposals.fail_queued(&Error::StorageFull);
         if self.log.disk_space.offers_leadership(&self.cx) {
             // No proposal has sequence 0, so no request waits for the answer.

@@ -11,6 +11,7 @@ use crate::replica::context::Context;
 use crate::replica::log::LogState;
 use crate::replica::members::Members;
 use crate::replica::members::bootstrap::Bootstrap;
+use crate::replica::members::steady::WatchedMembers;
 use crate::replica::outputs::Outputs;
 use crate::replica::requests::Requests;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
@@ -65,7 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: Apply::recover(&options, restored),
             requests: Requests::new(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
-            members,
+            members: WatchedMembers::new(members),
             defers_commit_notice: false,
             stopped: None,
             buffers: Buffers::default(),

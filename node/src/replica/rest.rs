@@ -37,8 +37,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.is_hosted
     }
 
-    pub(crate) const fn is_bootstrapping(&self) -> bool {
-        self.members.bootstrap.is_some()
+    pub(crate) fn is_bootstrapping(&self) -> bool {
+        self.members.is_bootstrapping()
     }
 
     /// Whether the state machine has all that is committed, and no snapshot is due or being taken.
@@ -50,7 +50,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Whether the members have yet to find out if they can agree on a later version.
     pub(crate) fn seeks_agreement(&self) -> bool {
-        self.members.versions.is_undecided(self.engine.membership())
+        !self.members.is_steady() && self.members.versions.is_undecided(self.engine.membership())
     }
 
     /// Whether nothing is under way, and nothing would be without a request.
@@ -67,7 +67,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
             && !self.log.disk_space.is_full()
-            && self.members.is_settled()
+            && (self.members.is_steady() || self.members.is_settled())
     }
 
     /// The host of this member was alive at that time. See [`Engine::hear_pulse`].
@@ -91,7 +91,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Tells members apart whose programs differ in what they can read.
-    pub(crate) const fn program(&self) -> u32 {
+    pub(crate) fn program(&self) -> u32 {
         self.members.versions.forms.own_digest() ^ self.members.versions.own.machine
     }
 

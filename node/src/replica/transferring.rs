@@ -84,10 +84,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    #[cold]
     pub(crate) fn retry_transfers(&mut self) {
-        if self.transfers.are_none() {
-            return;
-        }
         // If a log may have holes, any member sends to any other, and the leader itself may lack most.
         let only_leaders_send = E::CAPABILITIES.leader && !E::CAPABILITIES.holes;
         if only_leaders_send && !self.cx.leads() {

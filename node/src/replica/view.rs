@@ -10,7 +10,7 @@ use crate::status::{Removal, StoreRefusal};
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Whether no request, no write and no handover of leadership is under way.
     pub fn is_quiet(&self) -> bool {
-        !self.members.admin.handing_over
+        (self.members.is_steady() || !self.members.admin.handing_over)
             && self.requests.proposals.is_empty()
             && self.requests.reads.is_empty()
             && self.log.writes.is_idle()
@@ -116,8 +116,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Counts changes of [`upgrade`](Self::upgrade).
-    pub(crate) const fn upgrade_changes(&self) -> u64 {
-        self.members.versions.changes()
+    pub(crate) fn upgrade_changes(&self) -> u64 {
+        self.members.upgrade_changes()
     }
 
     /// Why this node, which led that generation a moment ago, no longer leads, as far as it knows.

@@ -150,13 +150,16 @@ impl SharedLog {
         let count = tickets.waiters.len().saturating_sub(later);
         let served: Vec<Waiter> = tickets.waiters.drain(..count).collect();
         drop(tickets);
+        // First all stores: unlike wake-ups, they do not wait for each other's cache misses.
+        for waiter in &served {
+            if let Waiter::Group(progress, seq) = waiter {
+                progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
+            }
+        }
         for waiter in served {
             match waiter {
                 Waiter::None => {}
-                Waiter::Group(progress, seq) => {
-                    progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
-                    progress.wake();
-                }
+                Waiter::Group(progress, _) => progress.wake(),
                 Waiter::Removal(id, done) => snapshots::remove(self, id, done),
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Entry, Index};
+use consensus_api::{Entry, Index, SmallQueue};
 
 use crate::options::{CompactionPolicy, Options};
 use crate::replica::apply::log_offsets::LogOffsets;
@@ -18,7 +18,7 @@ pub(crate) struct ApplyQueue {
     next: Index,
     applied: Index,
     /// Entries handed over and not applied yet, with their bytes.
-    under_way: VecDeque<(Index, usize)>,
+    under_way: SmallQueue<(Index, usize)>,
     bytes_under_way: usize,
     /// The last entry of the snapshot that is being restored.
     restoring: Option<Index>,
@@ -114,7 +114,7 @@ impl ApplyQueue {
             bytes_ahead: 0,
             next: applied.next(),
             applied,
-            under_way: VecDeque::new(),
+            under_way: SmallQueue::new(),
             bytes_under_way: 0,
             restoring: None,
             loaded: VecDeque::new(),

@@ -10,17 +10,22 @@ pub(crate) struct LogOffsets {
     apart_bytes: u64,
     /// No caller looks farther back than this.
     reach_bytes: u64,
+    /// No point is due before the log has so many bytes.
+    due_bytes: u64,
     pub(super) points: VecDeque<(Index, u64)>,
 }
 
 impl LogOffsets {
     pub(crate) const fn new(apart_bytes: u64, reach_bytes: u64) -> Self {
-        Self { apart_bytes, reach_bytes, points: VecDeque::new() }
+        Self { apart_bytes, reach_bytes, due_bytes: 0, points: VecDeque::new() }
     }
 
     /// The log now reaches to this entry, and has so many bytes up to there.
+    #[inline]
     pub(crate) fn pass(&mut self, index: Index, bytes: u64) {
-        if self.points.back().is_none_or(|(_, at)| bytes - at >= self.apart_bytes) {
+        if bytes >= self.due_bytes && self.points.back().is_none_or(|(_, at)| bytes - at >= self.apart_bytes)
+        {
+            self.due_bytes = bytes.saturating_add(self.apart_bytes);
             self.points.push_back((index, bytes));
             while self.points.front().is_some_and(|(_, at)| bytes - at > self.reach_bytes) {
                 self.points.pop_front();
@@ -30,6 +35,7 @@ impl LogOffsets {
 
     /// No caller looks for anything before this entry any more.
     pub(crate) fn forget_before(&mut self, index: Index) {
+        self.due_bytes = 0;
         while self.points.front().is_some_and(|(at, _)| *at < index) {
             self.points.pop_front();
         }

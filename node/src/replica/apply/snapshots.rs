@@ -39,11 +39,16 @@ impl Apply {
     #[inline]
     pub(crate) fn answer_snapshot_waiters(&mut self, cx: &mut Context) {
         if !self.waiters.0.is_empty() {
-            let snapshot = self.snapshot;
-            let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
-            cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+            self.answer_covered(cx);
         }
         self.queue.want_snapshot(!self.waiters.0.is_empty());
+    }
+
+    #[cold]
+    fn answer_covered(&mut self, cx: &mut Context) {
+        let snapshot = self.snapshot;
+        let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
+        cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
     }
 
     /// Ends all requests for a snapshot with this error.

@@ -3,10 +3,8 @@
 //! The log gets the next write while it still syncs the one before, so it never waits for this node between two syncs. All writes that it
 //! has by then share the next sync: that is the group commit. Behind a few writes, further ones are merged here until the log catches up.
 
-use std::collections::VecDeque;
-
 use consensus_api::mutation::mutated;
-use consensus_api::{Batch, Index, Outgoing, WriteSeq};
+use consensus_api::{Batch, Index, Outgoing, SmallQueue, WriteSeq};
 
 /// The most writes that the log has and has not reported durable.
 const UNDER_WAY_MAX: usize = 8;
@@ -24,13 +22,13 @@ pub struct WritePipeline<M> {
     /// The bytes of the queued entries.
     queued_bytes: usize,
     /// What the log has and has not reported durable, oldest first.
-    under_way: VecDeque<(WriteSeq, usize)>,
+    under_way: SmallQueue<(WriteSeq, usize)>,
     /// The bytes of their entries.
     under_way_bytes: usize,
     durable: WriteSeq,
     /// Monotonic queue of (write, lowest index it puts). Writes that a later one undercuts are dropped, so the front is the lowest.
-    undurable: VecDeque<(WriteSeq, Index)>,
-    held: VecDeque<(WriteSeq, Outgoing<M>)>,
+    undurable: SmallQueue<(WriteSeq, Index)>,
+    held: SmallQueue<(WriteSeq, Outgoing<M>)>,
 }
 
 impl<M> Default for WritePipeline<M> {
@@ -39,11 +37,11 @@ impl<M> Default for WritePipeline<M> {
             queued: Batch::new(),
             queued_seq: WriteSeq(0),
             queued_bytes: 0,
-            under_way: VecDeque::new(),
+            under_way: SmallQueue::new(),
             under_way_bytes: 0,
             durable: WriteSeq(0),
-            undurable: VecDeque::new(),
-            held: VecDeque::new(),
+            undurable: SmallQueue::new(),
+            held: SmallQueue::new(),
         }
     }
 }
@@ -134,10 +132,14 @@ impl<M> WritePipeline<M> {
         self.held.push_back((seq, message));
     }
 
+    /// Whether a held message may be released.
+    pub(crate) fn may_release(&self) -> bool {
+        self.held.front().is_some_and(|(seq, _)| *seq <= self.durable)
+    }
+
     /// The next held message, if its write is durable by now.
     pub fn release(&mut self) -> Option<Outgoing<M>> {
-        let (seq, _) = self.held.front()?;
-        if *seq > self.durable {
+        if !self.may_release() {
             return None;
         }
         self.held.pop_front().map(|(_, message)| message)

@@ -6,6 +6,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod initial_state;
 pub(crate) mod readmission;
 pub(crate) mod removal;
+pub(crate) mod steady;
 pub(crate) mod stores;
 pub(crate) mod transport_peers;
 pub(crate) mod versions;

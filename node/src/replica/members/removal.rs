@@ -70,6 +70,15 @@ impl RemovalDetector {
         self.look_at
     }
 
+    /// Whether it has no sign of a removal, no timer, and no change to follow. It stays so for as long as this node has a leader.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.removed.is_none()
+            && !self.is_confirmed
+            && !self.returns
+            && (self.ask_at, self.look_at) == (None, Time::MAX)
+            && self.members.effective_from().is_none()
+    }
+
     /// A new disk can vote, among these members. Without members it waits to be added: whatever it was started as, it was not removed.
     pub(crate) fn begin(&mut self, members: Membership) {
         *self = Self::new(self.me, (Index::ZERO, members), false);

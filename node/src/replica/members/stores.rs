@@ -47,6 +47,10 @@ impl StoreGuard {
         self.refused.is_empty() && self.own.is_none() && self.ahead.is_empty() && !self.is_substitute
     }
 
+    pub(crate) fn refuses_none(&self) -> bool {
+        self.refused.is_empty()
+    }
+
     pub(crate) const fn own_refusal(&self) -> Option<&StoreRefusal> {
         self.own.as_ref()
     }

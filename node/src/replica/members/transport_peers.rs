@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use consensus_api::{Index, LogSummary, Membership, NodeId, Time};
 
+use crate::replica::context::Context;
 use crate::replica::members::transport_peers::address_discovery::AddressDiscovery;
 use crate::replica::members::transport_peers::address_records::AddressRecords;
 use crate::replica::outputs::Action;
@@ -42,6 +43,15 @@ impl TransportPeers {
     /// Whether no former member is yet to be forgotten.
     pub(crate) fn is_settled(&self) -> bool {
         self.leaving.is_empty()
+    }
+
+    /// Whether the transport knows these members, and no address is to be asked for or recorded.
+    pub(crate) fn is_steady(&self, in_force: &Membership, cx: &Context) -> bool {
+        let are_addresses_kept = || self.discovery.is_steady(in_force, cx) && self.records.is_steady(cx);
+        self.logged.is_none()
+            && self.known == *in_force
+            && self.next_deadline() == Time::MAX
+            && (!cx.can.membership_change || are_addresses_kept())
     }
 
     /// Whether one that is made anew would learn all that this one knows, but for `known`: the transport has told it nothing.

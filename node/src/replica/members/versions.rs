@@ -84,6 +84,12 @@ impl Versions {
         self.look_at.min(self.forms.next_deadline())
     }
 
+    /// Whether all members have this one's form and were told so, and no later version is to be agreed on.
+    pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
+        let has_greeted = self.forms.has_greeted || members.members().all(|member| member == me);
+        has_greeted && !self.wants_more() && !self.forms.are_mixed() && self.next_deadline() == Time::MAX
+    }
+
     /// Whether this member has reported its version. If so, it reads messages that the first release could not.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
         matches!(self.reports.get(node), Some(Report::Runs(..)))

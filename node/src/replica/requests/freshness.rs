@@ -33,6 +33,11 @@ impl Freshness {
         self.ahead.push_back((index, asked));
     }
 
+    /// Whether no moment waits for the state machine.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.ahead.is_empty()
+    }
+
     /// The state machine has applied everything up to `applied`.
     pub(crate) fn applied(&mut self, applied: Index) {
         while let Some((index, asked)) = self.ahead.front().copied()

@@ -83,8 +83,7 @@ impl<P, R> Requests<P, R> {
 
     /// Whether nothing waits, not even what no client does.
     pub(crate) fn is_idle(&self) -> bool {
-        let are_limits_taken = self.aborted.valid_behind.is_none() && self.forgotten.valid_behind.is_none();
-        self.proposals.is_idle() && self.reads.is_idle() && are_limits_taken
+        self.proposals.is_idle() && self.reads.is_idle() && self.are_limits_taken()
     }
 
     pub(crate) fn pack(self) -> PackedRequests {
@@ -110,7 +109,19 @@ impl<P, R> Requests<P, R> {
     }
 
     /// The state machine was given everything before entry `next`. What is not among it, and had to be, is retried or ends.
+    #[inline]
     pub(crate) fn given_before(&mut self, next: Index) {
+        if !self.are_limits_taken() {
+            self.take_valid_limits(next);
+        }
+    }
+
+    const fn are_limits_taken(&self) -> bool {
+        self.aborted.valid_behind.is_none() && self.forgotten.valid_behind.is_none()
+    }
+
+    #[cold]
+    fn take_valid_limits(&mut self, next: Index) {
         if let Some(generation) = self.aborted.take_valid(next) {
             self.proposals.retry_below(generation);
         }

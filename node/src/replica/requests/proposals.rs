@@ -123,10 +123,16 @@ impl<P> Proposals<P> {
 
     /// Whether there is something that can be proposed now. A retry waits while a later batch is under way, because it could end up
     /// behind it. It does not wait for earlier batches: they may have been lost.
+    #[inline]
     pub(crate) fn may_propose(&self) -> bool {
-        let Some(first) = self.retries.values().next() else { return !self.is_idle() };
+        if self.retries.is_empty() {
+            return !self.is_idle();
+        }
         // The batch proposed last is also the latest in the order.
-        self.waiting.last().is_none_or(|last| last.order < first.order)
+        self.waiting
+            .last()
+            .zip(self.retries.values().next())
+            .is_none_or(|(last, first)| last.order < first.order)
     }
 
     /// Whether a batch is under way that was handed to an earlier generation. Until its fate is known, a later proposal could overtake it.
@@ -264,17 +270,15 @@ impl<P> Proposals<P> {
     }
 
     /// Whether a deadline may have passed.
-    fn has_late(&self, now: Time) -> bool {
+    pub(crate) fn has_late(&self, now: Time) -> bool {
         if mutated("node/requests-never-expire") {
             return false;
         }
         now >= self.next_expiry
     }
 
+    #[cold]
     pub(crate) fn expire(&mut self, now: Time) {
-        if !self.has_late(now) {
-            return;
-        }
         for waiting in self.waiting.values_mut() {
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason: TIMED_OUT });
             self.failed.extend(waiting.what.take_late(now).map(unknown));
@@ -287,10 +291,8 @@ impl<P> Proposals<P> {
     }
 
     /// Ends what has reached its deadline and is not under way, so certainly did not take effect.
+    #[cold]
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
-        if !self.has_late(now) {
-            return;
-        }
         let no_leader = Error::NoLeader { waited: self.deadline, removed: None };
         let mut end = |ticket| self.failed.push((ticket, no_leader.clone()));
         self.retries.values_mut().for_each(|waiting| waiting.what.take_late(now).for_each(&mut end));

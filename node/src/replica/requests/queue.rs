@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::mutation::mutated;
-use consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time};
+use consensus_api::{
+    Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, SmallQueue, Time,
+};
 
 use crate::replica::outputs::Tickets;
 
@@ -29,8 +31,7 @@ pub(crate) fn of_users(kind: EntryKind, commands: Commands) -> impl Iterator<Ite
 /// Commands in the order of their arrival.
 #[derive(Debug)]
 pub(crate) struct Queue<P> {
-    queued: VecDeque<Queued<P>>,
-    body: BytesMut,
+    queued: SmallQueue<Queued<P>>,
 }
 
 /// A command, or several, to be proposed.
@@ -191,7 +192,7 @@ impl QueuedCommand {
 
 impl<P> Queue<P> {
     pub(crate) fn new() -> Self {
-        Self { queued: VecDeque::new(), body: BytesMut::new() }
+        Self { queued: SmallQueue::new() }
     }
 
     pub(crate) fn push(&mut self, wanted: QueuedCommand, ticket: P, deadline: Time) {
@@ -209,7 +210,7 @@ impl<P> Queue<P> {
 
     pub(crate) fn is_below(&self, commands: usize, bytes: usize) -> bool {
         self.queued.len() < commands
-            && self.queued.iter().map(|queued| queued.wanted.bytes()).sum::<usize>() < bytes
+            && self.queued.items().map(|queued| queued.wanted.bytes()).sum::<usize>() < bytes
     }
 
     /// Takes out the commands of the next entry: as many as fit into `bytes_max`, and at least one.
@@ -220,17 +221,17 @@ impl<P> Queue<P> {
         let first = self.queued.front()?;
         let (deadline, kind) = (first.deadline, first.wanted.kind());
         let (commands, bytes) = self.fitting(kind, bytes_max);
-        self.body.reserve(bytes);
+        let mut body = BytesMut::with_capacity(bytes);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
         let (mut latest, mut younger) = (deadline, VecDeque::new());
         while let Some(next) = self.queued.front().filter(|next| next.wanted.kind() == kind) {
-            let is_full = self.body.len() + next.wanted.bytes() > bytes_max;
+            let is_full = body.len() + next.wanted.bytes() > bytes_max;
             if is_full && !tickets.is_empty() {
                 break;
             }
-            let cut = Cut { tickets: tickets.len(), count, bytes: self.body.len() };
+            let cut = Cut { tickets: tickets.len(), count, bytes: body.len() };
             // The handle has checked the size of every command, so an error only ends the batch.
-            if next.wanted.put(&mut self.body).is_err() {
+            if next.wanted.put(&mut body).is_err() {
                 break;
             }
             if next.deadline > latest + MOMENT {
@@ -240,14 +241,14 @@ impl<P> Queue<P> {
             count += next.wanted.count();
             tickets.extend(self.queued.pop_front().map(|queued| queued.ticket));
         }
-        let body = self.body.split().freeze();
+        let body = body.freeze();
         Some(ProposalBatch { younger, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
     }
 
     /// How many queued commands fit into an entry of this kind, and their bytes. Operations of sessions come on top.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let (mut commands, mut bytes) = (0, 0);
-        for next in self.queued.iter().take_while(|next| next.wanted.kind() == kind) {
+        for next in self.queued.items().take_while(|next| next.wanted.kind() == kind) {
             let with_next = bytes + next.wanted.bytes();
             if with_next > bytes_max && commands > 0 {
                 break;
@@ -294,7 +295,7 @@ impl<P> Queue<P> {
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = P> + '_ {
-        self.queued.drain(..).map(|queued| queued.ticket)
+        self.queued.take(usize::MAX).map(|queued| queued.ticket)
     }
 }
 

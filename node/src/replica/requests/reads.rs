@@ -117,6 +117,13 @@ impl<R> Reads<R> {
         self.is_empty() && self.rounds.is_empty() && !self.refresh
     }
 
+    /// Whether there is no read, round or timer, so that no call but for a new read has any effect.
+    #[inline]
+    pub(crate) fn have_no_work(&self) -> bool {
+        // Every read that waits has a deadline.
+        self.next_expiry == Time::MAX && self.rounds.is_empty() && !self.refresh && self.freshness.is_idle()
+    }
+
     /// All that must be kept of reads while there are none: the next id, and how fresh the state is.
     pub(crate) const fn kept(&self) -> (u64, Option<Time>) {
         (self.next_id, self.freshness.reached)

@@ -5,53 +5,101 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(crate) struct WaitingList<K, V>(BTreeMap<K, V>);
+pub(crate) struct WaitingList<K, V> {
+    /// Comes before all others. Often it is the only one, and then the map allocates nothing.
+    first: Option<(K, V)>,
+    others: BTreeMap<K, V>,
+}
 
 impl<K: Ord + Copy, V> WaitingList<K, V> {
     pub(crate) const fn new() -> Self {
-        Self(BTreeMap::new())
+        Self { first: None, others: BTreeMap::new() }
     }
 
     pub(crate) fn insert(&mut self, name: K, value: V) {
-        let old = self.0.insert(name, value);
-        debug_assert!(old.is_none(), "a name is given once");
+        debug_assert!(self.get_mut(name).is_none(), "a name is given once");
+        if self.is_empty() {
+            self.first = Some((name, value));
+        } else {
+            self.others.extend(self.first.take_if(|(first, _)| *first > name));
+            self.others.insert(name, value);
+        }
     }
 
     pub(crate) fn get_mut(&mut self, name: K) -> Option<&mut V> {
-        self.0.get_mut(&name)
+        match &mut self.first {
+            Some((first, value)) if *first == name => Some(value),
+            _ => self.others.get_mut(&name),
+        }
     }
 
     pub(crate) fn remove(&mut self, name: K) -> Option<V> {
-        self.0.remove(&name)
+        match self.first.take_if(|(first, _)| *first == name) {
+            Some((_, value)) => Some(value),
+            None => self.others.remove(&name),
+        }
     }
 
     pub(crate) fn pop_first(&mut self) -> Option<V> {
-        self.0.pop_first().map(|(_, value)| value)
+        self.first.take().or_else(|| self.others.pop_first()).map(|(_, value)| value)
     }
 
     pub(crate) fn last(&self) -> Option<&V> {
-        self.0.last_key_value().map(|(_, value)| value)
+        self.others.values().next_back().or(self.first.as_ref().map(|(_, value)| value))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.first.is_none() && self.others.is_empty()
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
-        self.0.values()
+        self.first.iter().map(|(_, value)| value).chain(self.others.values())
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.0.values_mut()
+        self.first.iter_mut().map(|(_, value)| value).chain(self.others.values_mut())
     }
 
     /// Takes out everything that `leaves` selects, in order.
     pub(crate) fn take_where(&mut self, leaves: impl Fn(&V) -> bool) -> Vec<(K, V)> {
-        let names: Vec<K> = self.0.iter().filter(|(_, value)| leaves(value)).map(|(name, _)| *name).collect();
-        names.into_iter().filter_map(|name| self.0.remove_entry(&name)).collect()
+        let first = self.first.take_if(|(_, value)| leaves(value));
+        let names: Vec<K> =
+            self.others.iter().filter(|(_, value)| leaves(value)).map(|(name, _)| *name).collect();
+        first
+            .into_iter()
+            .chain(names.into_iter().filter_map(|name| self.others.remove_entry(&name)))
+            .collect()
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = V> + use<K, V> {
-        std::mem::take(&mut self.0).into_values()
+        self.first.take().into_iter().chain(std::mem::take(&mut self.others)).map(|(_, value)| value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::Prng;
+
+    use super::*;
+
+    #[test]
+    fn it_keeps_the_order_of_names_however_they_come_and_go() {
+        let (mut list, mut model, mut prng) = (WaitingList::new(), BTreeMap::new(), Prng(1));
+        for _ in 0..10_000 {
+            let name = prng.roll() % 6;
+            match prng.roll() % 5 {
+                0 => assert_eq!(list.remove(name), model.remove(&name)),
+                1 => assert_eq!(list.pop_first(), model.pop_first().map(|(_, value)| value)),
+                2 => {
+                    let staying = model.split_off(&name);
+                    let left = std::mem::replace(&mut model, staying);
+                    assert!(list.take_where(|value| *value < name).into_iter().eq(left));
+                }
+                _ if model.insert(name, name).is_none() => list.insert(name, name),
+                _ => assert_eq!(list.get_mut(name), model.get_mut(&name)),
+            }
+            assert!(list.values().eq(model.values()) && list.values_mut().eq(model.values_mut()));
+            assert_eq!((list.last(), list.is_empty()), (model.values().next_back(), model.is_empty()));
+        }
     }
 }

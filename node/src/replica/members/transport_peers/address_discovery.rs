@@ -69,6 +69,18 @@ impl AddressDiscovery {
         self.known.get(&node).filter(|_| self.within_reach.contains(&node)).map(String::as_str)
     }
 
+    /// Whether it has nothing to ask for as long as this node has a leader.
+    pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
+        let has_all = || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
+        !self.is_news && (self.within_reach.is_empty() || has_all())
+    }
+
+    /// Whether this node knows no member, or no address of another one.
+    fn lacks_any(&self, members: &Membership, me: NodeId) -> bool {
+        members.members().next().is_none()
+            || members.members().any(|node| node != me && self.lacks(members, node))
+    }
+
     /// Whether this node knows no address of that member.
     fn lacks(&self, members: &Membership, node: NodeId) -> bool {
         members.address(node).is_none() && !self.known.contains_key(&node)
@@ -96,9 +108,7 @@ impl AddressDiscovery {
         if self.within_reach.is_empty() {
             return;
         }
-        let knows_no_member = members.members().next().is_none();
-        let lacks = |node| node != me && self.lacks(members, node);
-        let is_urgent = knows_no_member || members.members().any(lacks);
+        let is_urgent = self.lacks_any(members, me);
         self.leaderless_since = match cx.standing.leader {
             Some(_) => None,
             None => Some(self.leaderless_since.unwrap_or(cx.now)),

@@ -70,6 +70,12 @@ impl AddressRecords {
         self.look_at
     }
 
+    /// Whether it has taken note of who leads, and no handover waits for it.
+    pub(crate) fn is_steady(&self, cx: &Context) -> bool {
+        self.generation == if cx.leads() { cx.standing.generation } else { Generation::ZERO }
+            && !self.hands_over
+    }
+
     /// The members or their addresses have changed.
     pub(crate) fn look_again(&mut self, now: Time) {
         self.reports.clear();

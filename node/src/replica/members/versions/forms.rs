@@ -63,6 +63,11 @@ impl Forms {
         self.own_digest
     }
 
+    /// Whether a member with another form is known.
+    pub(crate) const fn are_mixed(&self) -> bool {
+        self.mixed_since.is_some()
+    }
+
     /// A member of this machine version reports the digest of its form, or 0. Returns whether it differs from this one's.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {

@@ -1,0 +1,94 @@
+//! [`WatchedMembers`]: knows when nothing is to be done about the members, so that a replica need not look at them for every entry.
+
+use std::ops::{Deref, DerefMut};
+
+use consensus_api::{Generation, Membership, NodeId, Role, Standing};
+
+use crate::replica::context::Context;
+use crate::replica::members::Members;
+
+/// [`Members`], and whether they are *steady*. Whoever borrows them mutably ends that, so no change can go unnoticed.
+#[derive(Debug)]
+pub(crate) struct WatchedMembers<O> {
+    members: Box<Members<O>>,
+    steady: Option<Steady>,
+}
+
+/// What the engine said when the members were found steady.
+#[derive(Debug)]
+struct Steady {
+    leadership: (Role, Generation, Option<NodeId>),
+    in_force: Membership,
+    /// A copy, which is read in every round.
+    upgrade_changes: u64,
+}
+
+const fn leadership(standing: &Standing) -> (Role, Generation, Option<NodeId>) {
+    (standing.role, standing.generation, standing.leader)
+}
+
+impl<O> WatchedMembers<O> {
+    pub(crate) fn new(members: Members<O>) -> Self {
+        Self { members: Box::new(members), steady: None }
+    }
+
+    pub(crate) fn into_inner(self) -> Members<O> {
+        *self.members
+    }
+
+    /// Whether no part of them has work or a timer, at any time, and this node may act.
+    pub(crate) const fn is_steady(&self) -> bool {
+        self.steady.is_some()
+    }
+
+    pub(crate) fn is_bootstrapping(&self) -> bool {
+        !self.is_steady() && self.members.bootstrap.is_some()
+    }
+
+    pub(crate) fn upgrade_changes(&self) -> u64 {
+        self.steady.as_ref().map_or_else(|| self.members.versions.changes(), |steady| steady.upgrade_changes)
+    }
+
+    /// The engine has taken a step.
+    #[inline]
+    pub(crate) fn follow(&mut self, standing: &Standing, in_force: &Membership) {
+        self.steady.take_if(|it| it.leadership != leadership(standing) || !it.in_force.is_clone_of(in_force));
+    }
+
+    /// Finds out whether they are steady.
+    pub(crate) fn review(&mut self, in_force: &Membership, cx: &Context) {
+        self.steady = self.members.have_no_work(in_force, cx).then(|| Steady {
+            leadership: leadership(&cx.standing),
+            in_force: in_force.clone(),
+            upgrade_changes: self.members.versions.changes(),
+        });
+    }
+}
+
+impl<O> Members<O> {
+    /// Of the context, this depends on the node's identity and on who leads, and on nothing that changes otherwise.
+    pub(crate) fn have_no_work(&self, in_force: &Membership, cx: &Context) -> bool {
+        cx.standing.leader.is_some()
+            && self.may_act(in_force, cx)
+            && !self.admin.is_busy()
+            && self.stores.refuses_none()
+            && self.removal.is_steady()
+            && self.versions.is_steady(in_force, cx.identity.node)
+            && self.peers.is_steady(in_force, cx)
+    }
+}
+
+impl<O> Deref for WatchedMembers<O> {
+    type Target = Members<O>;
+
+    fn deref(&self) -> &Members<O> {
+        &self.members
+    }
+}
+
+impl<O> DerefMut for WatchedMembers<O> {
+    fn deref_mut(&mut self) -> &mut Members<O> {
+        self.steady = None;
+        &mut self.members
+    }
+}
