@@ -33,7 +33,8 @@ if [ $measures = yes ]; then
     measure costs "${bench[@]}" costs -- --seconds 0.5
     cd peers
     measure openraft cargo run -q --release -- cluster --seconds 0.4 --rounds 5
-    measure shape cargo run -q --release -- cluster --like-openraft --seconds 0.4 --rounds 3
+    measure shape cargo run -q --release -- cluster --like-openraft --workers 1 --seconds 0.2 --rounds 7
+    measure workers cargo run -q --release -- cluster --like-openraft --workers 16 --seconds 0.2 --rounds 5
     measure engines cargo run -q --release -- engines --seconds 0.2 --rounds 7
     measure etcd ./etcd.sh --rounds 11 --seconds 0.5
     cd ..
@@ -127,10 +128,10 @@ echo
 echo "| compared | cases | goal | measured | |"
 echo "|---|---|---|---|---|"
 goal "writes in memory, relative to openraft" "$many" ≥ "5 4 4 4" $(cells openraft clients 7 1 64 1024 4096)
-ours=$(cells shape clients 7 1 64 1024 4096 | list)
-goal "the same in the shape of openraft's own benchmark" "$many" ≥ "4 4 5 5" $ours
+goal "the same in the shape of openraft's own benchmark, nodes on 1 worker" "$many" ≥ "4 4 5 5" $(cells shape clients 7 1 64 1024 4096)
 goal "that, in % of tasks and channels without protocol, log and state machine" "$many" ≥ 70 \
-    $(percent $(over "$ours" "$(cells shape clients 9 1 64 1024 4096 | list)"))
+    $(percent $(cells shape clients 10 1 64 1024 4096))
+goal "the same with 16 workers" "$many" ≥ 70 $(percent $(cells workers clients 10 1 64 1024 4096))
 for runtime in "defaults:a runtime of one thread" 'threads:`#[tokio::main]`'; do
     goal "writes in memory on ${runtime#*:}, in % of the best \`apply_on\`" "1 / 64 / 1,024 clients" ≥ 90 \
         $(percent $(cells "${runtime%%:*}" "default per second" 5 1 64 1024))
@@ -202,6 +203,6 @@ limit "system calls per synced write, of three nodes and the clients" "1 / 64 / 
     $(for row in 1 64 1024; do cells costs "system calls per write" 3 "one at a time | $row"; done)
 
 echo
-echo "In the shape of openraft's own benchmark, writes per second (p50):"
+echo "In the shape of openraft's own benchmark with its 16 workers, writes per second (p50):"
 echo
-awk -F ' *[|] *' '/^[|]/ { print "| " $2 " | " $3 " | " $4 " | " $5 " |" }' "$folder/shape.txt"
+awk -F ' *[|] *' '/^[|]/ { print "| " $2 " | " $3 " | " $4 " | " $5 " |" }' "$folder/workers.txt"

@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use benches::Failure;
+use benches::ceiling::Ceiling;
 use benches::load::{Latency, Outcome, closed_loop};
 use benches::median::median;
 use benches::process::number;
 use benches::sink::Sink;
 use bytes::Bytes;
+use futures::TryFutureExt;
 use futures::future::{join_all, try_join_all};
 use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
 use tempfile::TempDir;
@@ -106,26 +108,48 @@ impl Cluster {
         Ok(all)
     }
 
-    /// The p99 of single writes with pauses between them.
-    async fn seldom(&self, leader: &Node<Sink>, time: Duration) -> Result<f64, Failure> {
-        let (runtime, leader) = (&self.runtimes[leader.id().0 as usize - 1], leader.clone());
-        let writes = async move {
-            let (began, mut latency) = (Instant::now(), Latency::default());
-            while began.elapsed() < time {
-                sleep(Duration::from_millis(2)).await;
-                let asked = Instant::now();
-                leader.propose(COMMAND).await?;
-                latency.record(asked.elapsed());
-            }
-            Ok(latency.ms_at(0.99))
-        };
-        runtime.spawn(writes).await?
-    }
-
     async fn stop(self) {
         join_all(self.hosts.iter().map(Host::shutdown)).await;
         join_all(self.groups.iter().flatten().map(Node::shutdown)).await;
     }
+}
+
+/// The p99 of single writes with pauses between them.
+async fn seldom<F: Future<Output = Result<(), Failure>> + Send>(
+    runtime: &Handle,
+    time: Duration,
+    write: impl Fn() -> F + Send + 'static,
+) -> Result<f64, Failure> {
+    let writes = async move {
+        let (began, mut latency) = (Instant::now(), Latency::default());
+        while began.elapsed() < time {
+            sleep(Duration::from_millis(2)).await;
+            let asked = Instant::now();
+            write().await?;
+            latency.record(asked.elapsed());
+        }
+        Ok(latency.ms_at(0.99))
+    };
+    runtime.spawn(writes).await?
+}
+
+/// Prints what the first group, when it is busy, does to the p99 that `measure` returns.
+async fn beside(
+    cluster: &Cluster,
+    what: &str,
+    (time, rounds): (Duration, u64),
+    measure: impl AsyncFn() -> Result<f64, Failure>,
+) -> Result<(), Failure> {
+    let (leaders, mut rows) = (cluster.leaders().await?, [const { Vec::new() }; 4]);
+    for _ in 0..rounds {
+        let alone = measure().await?;
+        let (busy, beside) = tokio::try_join!(cluster.load(&leaders[..1], time), measure())?;
+        let measured = [alone, beside, beside / alone, busy.latency.ms_at(0.99)];
+        rows.iter_mut().zip(measured).for_each(|(row, value)| row.push(value));
+    }
+    let [alone, beside, ratio, busy] = rows.map(|row| median(&row));
+    println!("| {what} | {alone:.2} | {beside:.2} | {ratio:.2} | {busy:.2} |");
+    Ok(())
 }
 
 async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
@@ -135,25 +159,37 @@ async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<()
         .iter()
         .find(|leader| leader.id() == leaders[0].id())
         .ok_or("no host leads two groups")?;
-    let mut rows = [const { Vec::new() }; 4];
-    for _ in 0..rounds {
-        let alone = cluster.seldom(idle, time).await?;
-        let (busy, beside) = tokio::try_join!(cluster.load(&leaders[..1], time), cluster.seldom(idle, time))?;
-        let measured = [alone, beside, beside / alone, busy.latency.ms_at(0.99)];
-        rows.iter_mut().zip(measured).for_each(|(row, value)| row.push(value));
-    }
-    let [alone, beside, ratio, busy] = rows.map(|row| median(&row));
     println!(
-        "\np99 of an idle group: {alone:.2} ms alone, {beside:.2} ms beside a busy one ({ratio:.2} times), whose own is {busy:.2} ms"
+        "\n| p99 of | alone, ms | beside a busy group, ms | times | that group's own, ms |\n|---|---|---|---|---|"
     );
-    Ok(())
+    beside(cluster, "an idle group", (time, rounds), async || {
+        let leader = idle.clone();
+        let write = move || leader.propose(COMMAND).map_ok(drop).err_into();
+        seldom(&cluster.runtimes[idle.id().0 as usize - 1], time, write).await
+    })
+    .await?;
+
+    // What sharing the machine alone costs: this has no protocol, and a thread, files and connections of its own.
+    let (folder, apart) = (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?, runtime(1)?);
+    let path = folder.path().to_owned();
+    let ceiling = Arc::new(apart.spawn(async move { Ceiling::start(&path).await }).await??);
+    let measured = beside(cluster, "three synced files apart from the hosts", (time, rounds), async || {
+        let ceiling = ceiling.clone();
+        seldom(apart.handle(), time, move || ceiling.write(COMMAND.0.to_vec()).err_into()).await
+    })
+    .await;
+    apart.shutdown_background();
+    measured
+}
+
+fn runtime(workers: usize) -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(workers).enable_all().build()
 }
 
 fn main() -> Result<(), Failure> {
     let workers = number("--workers", 0)? as usize;
-    let runtime = |_| Builder::new_multi_thread().worker_threads(workers.max(1)).enable_all().build();
     let runtimes: Vec<Runtime> =
-        (0..if workers == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
+        (0..if workers == 0 { 3 } else { 1 }).map(|_| runtime(workers.max(1))).collect::<Result<_, _>>()?;
     runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))
 }
 

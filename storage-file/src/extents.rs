@@ -78,6 +78,8 @@ pub(crate) struct Extents {
     by_first: VecDeque<Extent>,
     bytes: u64,
     compacted: Index,
+    /// No entry is beyond this. It spares a look at the newest extent, which among many logs is a cache miss.
+    highest: Index,
     /// The end of the entry written last, live or not.
     last_put: Option<(u64, u64)>,
 }
@@ -128,6 +130,7 @@ impl Extents {
     pub(crate) fn put(&mut self, span: &Span, segment: &Arc<Segment>) {
         if span.last > self.compacted {
             self.insert_range(span, segment);
+            self.highest = self.highest.max(span.last);
         }
         self.last_put = Some((segment.header.seq, span.offset + u64::from(span.bytes)));
     }
@@ -135,7 +138,7 @@ impl Extents {
     fn insert_range(&mut self, span: &Span, segment: &Arc<Segment>) {
         let Span { first, last, offset, bytes, record_bytes } = *span;
         let is_whole = first > self.compacted;
-        if let Some(newest) = self.by_first.back_mut() {
+        if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
             // The two must be adjacent: a reader could not tell a dead entry between them from these.
             let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
                 && Arc::ptr_eq(&newest.segment, segment)
@@ -168,7 +171,7 @@ impl Extents {
     /// Removes the entries `first ..= last`. Returns the place where they were.
     fn remove_range(&mut self, first: Index, last: Index) -> usize {
         // The common case: there are none yet.
-        if self.by_first.back().is_none_or(|newest| newest.last < first) {
+        if self.highest < first || self.by_first.back().is_none_or(|newest| newest.last < first) {
             return self.by_first.len();
         }
         let start = self.by_first.partition_point(|extent| extent.last < first);

@@ -1,5 +1,6 @@
 //! One command per table: `cargo run --release -- cluster`, `-- engines`, `-- wal`, `-- damage`.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
@@ -44,9 +45,12 @@ enum Table {
         /// Clients on a runtime of their own.
         #[arg(long)]
         apart: bool,
-        /// In the shape of openraft's own benchmark: empty commands, clients on a thread of their own, nodes on 16.
+        /// In the shape of openraft's own benchmark: empty commands, clients on a thread of their own, nodes on `--workers`.
         #[arg(long, conflicts_with_all = ["payload", "apart"])]
         like_openraft: bool,
+        /// The workers of the nodes' runtime. openraft's benchmark has 16, unless it is told otherwise.
+        #[arg(long, requires = "like_openraft", default_value = "16")]
+        workers: NonZeroUsize,
     },
     /// Durable logs, one writer: synced batches per second.
     Wal {
@@ -68,9 +72,9 @@ enum Table {
 
 fn main() -> Result<(), Failure> {
     match Options::parse().table {
-        Table::Cluster { effort, clients, payload, apart, like_openraft } => {
+        Table::Cluster { effort, clients, payload, apart, like_openraft, workers } => {
             let (payload, place) = match (like_openraft, apart) {
-                (true, _) => (0, Place::LikeOpenraft),
+                (true, _) => (0, Place::LikeOpenraft(workers.get())),
                 (false, true) => (payload, Place::Apart),
                 (false, false) => (payload, Place::Together),
             };

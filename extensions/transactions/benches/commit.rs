@@ -1,4 +1,7 @@
-//! What a transaction costs beside a plain write: three hosts in this process, each with `FileLogs` and TCP.
+//! What a transaction costs beside a write: three hosts in this process, each with `FileLogs` and TCP.
+//!
+//! The write puts the same key and value into a partitioned map without transactions, on three other hosts. The least that a write can
+//! cost is measured too: a number is added in a group without partitions.
 //!
 //! `cargo bench -p quorate-transactions --bench commit`; with `-- --short` it only shows that it runs. All kinds take turns, round after
 //! round, so that whatever else the machine does slows them alike. Every client is on the host that leads its groups.
@@ -7,9 +10,10 @@ use std::error::Error;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
-use quorate::{ApplyContext, FileLogs, Host, Node, Raft, StateMachine, Tcp, snapshot_with_serde};
-use quorate_partitions::Partitions;
+use futures::future::{join_all, try_join_all};
+use imbl::OrdMap;
+use quorate::{ApplyContext, FileLogs, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate_partitions::{Partition, Partitions, Span};
 use quorate_transactions::{Table, Tablet};
 use serde::{Deserialize, Serialize};
 
@@ -35,10 +39,52 @@ impl StateMachine for Counter {
     snapshot_with_serde!(nonblocking);
 }
 
+/// Keys and values, without versions or locks.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Values(OrdMap<String, u64>);
+
+impl StateMachine for Values {
+    type Command = (String, u64);
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (key, value): (String, u64)) {
+        self.0.insert(key, value);
+    }
+
+    snapshot_with_serde!(nonblocking);
+}
+
+impl Queryable for Values {
+    type Query = String;
+    type Answer = Option<u64>;
+
+    fn query(&self, key: String) -> Option<u64> {
+        self.0.get(&key).copied()
+    }
+}
+
+impl Partition for Values {
+    fn keys((key, _): &(String, u64)) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        [key]
+    }
+
+    fn query_keys(key: &String) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        [key]
+    }
+
+    fn split_off(&mut self, at: &[u8]) -> Self {
+        let (lower, upper) =
+            std::mem::take(&mut self.0).into_iter().partition(|(key, _)| key.as_bytes() < at);
+        self.0 = lower;
+        Self(upper)
+    }
+}
+
 /// What one client does again and again.
 #[derive(Clone)]
 enum Work {
-    Write(Node<Counter>),
+    Add(Node<Counter>),
+    Write(Partitions<Values>, String),
     /// Writes each key: a transaction that is nothing but its commit.
     Put(Table, Vec<String>),
     /// Reads each key, and writes it back with one more.
@@ -48,7 +94,8 @@ enum Work {
 impl Work {
     async fn once(&self) -> Result<()> {
         match self {
-            Self::Write(node) => drop(node.propose(1).await?),
+            Self::Add(node) => drop(node.propose(1).await?),
+            Self::Write(values, key) => values.propose((key.clone(), 1)).await?,
             Self::Put(table, keys) => {
                 table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, 1_u64))).await?;
             }
@@ -97,7 +144,6 @@ impl Series {
             self.latencies.extend(latencies?);
         }
         self.took += start.elapsed();
-        self.latencies.sort();
         Ok(())
     }
 
@@ -125,75 +171,86 @@ async fn hosts(folder: &Path) -> Result<Vec<Host<Raft>>> {
 /// Of so many groups, one host leads at least [`GROUPS`].
 const GROUPS_STARTED: u32 = (HOSTS.len() * GROUPS) as u32;
 
-/// The plain groups of each host.
-async fn plain_groups(hosts: &[Host<Raft>]) -> Result<Vec<Vec<Node<Counter>>>> {
-    let start = |host: &Host<Raft>| {
-        (1..=GROUPS as u32).map(|group| host.group(group, HOSTS, Counter(0)).start()).collect()
-    };
-    let groups = hosts.iter().map(start).collect::<std::result::Result<Vec<Vec<_>>, _>>()?;
-    try_join_all(groups.iter().flatten().map(Node::wait_for_leader)).await?;
-    Ok(groups)
+/// The host that leads most partitions, a key in each of [`GROUPS`] of these, and the partitions of all hosts.
+async fn partitioned<S: Partition + Default>(
+    hosts: &[Host<Raft>],
+) -> Result<(usize, Vec<String>, Vec<Partitions<S>>)> {
+    let open = |host| Partitions::<S>::open(host).hosts(HOSTS).by_hash(GROUPS_STARTED).start();
+    let partitions = hosts.iter().map(open).collect::<std::result::Result<Vec<_>, _>>()?;
+    try_join_all(partitions.iter().map(Partitions::ready)).await?;
+    let here = (0..HOSTS.len()).max_by_key(|host| partitions[*host].led().len()).ok_or("no hosts")?;
+    let key_in =
+        |span: &Span| (0..u32::MAX).map(|n| format!("account/{n}")).find(|key| span.contains(key.as_bytes()));
+    let keys: Vec<String> = partitions[here].led().iter().filter_map(key_in).collect();
+    Ok((here, keys.get(..GROUPS).ok_or("some partitions have no leader")?.to_vec(), partitions))
+}
+
+/// The members of a group without partitions, the leader first.
+async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
+    let start = |host: &Host<Raft>| host.group(1, HOSTS, Counter(0)).start();
+    let mut members = hosts.iter().map(start).collect::<std::result::Result<Vec<_>, _>>()?;
+    let leader = members[0].wait_for_leader().await?;
+    members.sort_by_key(|member| member.id() != leader);
+    Ok(members)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     // `cargo test --all-targets` runs it without `--bench`.
     let has = |flag| std::env::args().any(|argument| argument == flag);
-    let (rounds, turn) = if has("--short") || !has("--bench") { (1, 20) } else { (20, 100) };
+    let (rounds, turn) = if has("--short") || !has("--bench") { (1, 20) } else { (100, 20) };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let hosts = hosts(folder.path()).await?;
-    let open = |host| Partitions::<Tablet>::open(host).hosts(HOSTS).by_hash(GROUPS_STARTED).start();
-    let partitions = hosts.iter().map(open).collect::<std::result::Result<Vec<_>, _>>()?;
-    try_join_all(partitions.iter().map(Partitions::ready)).await?;
-    let tables = partitions.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;
-    let groups = plain_groups(&hosts).await?;
+    let (of_table, of_values) =
+        (hosts(&folder.path().join("table")).await?, hosts(&folder.path().join("values")).await?);
+    let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
+    let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
+    let tables = tablets.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;
+    let counters = counters(&of_values).await?;
 
-    let here = (0..HOSTS.len()).max_by_key(|host| partitions[*host].led().len()).ok_or("no hosts")?;
-    for node in &groups[here] {
-        if node.known_leader() != Some(node.id()) {
-            node.transfer_leadership(Some(node.id())).await?;
-        }
-    }
-    let key_in = |span: &quorate_partitions::Span| {
-        (0..u32::MAX).map(|n| format!("account/{n}")).find(|key| span.contains(key.as_bytes()))
-    };
-    let keys: Vec<String> = partitions[here].led().iter().filter_map(key_in).collect();
-    let keys = keys.get(..GROUPS).ok_or("some partitions have no leader")?;
-    let write = |node: &Node<Counter>| Work::Write(node.clone());
+    let write = |key: &String| Work::Write(values[there].clone(), key.clone());
     let count = |keys: &[String]| Work::Count(tables[here].clone(), keys.to_vec());
     let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
-
-    let mut singles = [put(&keys[..1]), put(&keys[2..4]), count(&keys[4..6])].map(|work| Series::of([work]));
-    let mut writes = WIDTHS.map(|width| Series::of(groups[here][..width].iter().map(write)));
+    let mut singles = [
+        ("a write to one partition", write(&plain_keys[0])),
+        ("an addition in a group without partitions", Work::Add(counters[0].clone())),
+        ("a transaction that writes in one partition", put(&keys[..1])),
+        ("... and reads the key first", count(&keys[1..2])),
+        ("a transaction that writes in two partitions", put(&keys[2..4])),
+        ("... and reads both keys first", count(&keys[4..6])),
+    ]
+    .map(|(kind, work)| (kind, Series::of([work])));
+    let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].iter().map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
+    take_turns(singles.iter_mut().map(|(_, series)| series).collect(), rounds, turn).await?;
+    take_turns(writes.iter_mut().chain(&mut transactions).collect(), rounds, turn).await?;
+    report(&singles, &writes, &transactions);
+
+    join_all(tablets.iter().map(Partitions::shutdown)).await;
+    join_all(values.iter().map(Partitions::shutdown)).await;
+    join_all(of_table.iter().chain(&of_values).map(Host::shutdown)).await;
+    Ok(())
+}
+
+async fn take_turns(mut all: Vec<&mut Series>, rounds: usize, turn_ms: u64) -> Result<()> {
     for _ in 0..rounds {
-        for series in writes.iter_mut().zip(&mut transactions).flat_map(<[_; 2]>::from).chain(&mut singles) {
-            series.turn(Duration::from_millis(turn)).await?;
+        for series in &mut all {
+            series.turn(Duration::from_millis(turn_ms)).await?;
         }
+        all.rotate_left(1);
     }
-    report(&writes, &transactions, &singles);
-    for (partitions, host) in partitions.iter().zip(&hosts) {
-        partitions.shutdown().await;
-        host.shutdown().await;
+    for series in all {
+        series.latencies.sort();
     }
     Ok(())
 }
 
-fn report(writes: &[Series], transactions: &[Series], [put_one, put_two, count_two]: &[Series; 3]) {
-    println!("| one client | p50, ms | p99, ms | p50 in plain writes |\n|---|---|---|---|");
-    for (kind, series) in [
-        ("a plain write to a group", &writes[0]),
-        ("a transaction that writes in one group", put_one),
-        ("... and reads the key first", &transactions[0]),
-        ("a transaction that writes in two groups", put_two),
-        ("... and reads both keys first", count_two),
-    ] {
+fn report(singles: &[(&str, Series)], writes: &[Series], transactions: &[Series]) {
+    println!("| one client | p50, ms | p99, ms | p50 in writes |\n|---|---|---|---|");
+    for (kind, series) in singles {
         let (p50, p99) = (series.millis(50), series.millis(99));
-        println!("| {kind} | {p50:.3} | {p99:.3} | {:.2} |", p50 / writes[0].millis(50));
+        println!("| {kind} | {p50:.3} | {p99:.3} | {:.2} |", p50 / singles[0].1.millis(50));
     }
-    println!(
-        "\n| groups, one client each | transactions/s | times one group | plain writes/s | times one group |"
-    );
+    println!("\n| partitions, one client each | transactions/s | times one | writes/s | times one |");
     println!("|---|---|---|---|---|");
     for ((width, plain), series) in WIDTHS.iter().zip(writes).zip(transactions) {
         let (rate, plain) = (series.rate(), plain.rate());

@@ -58,7 +58,7 @@ const HEADS_BYTES: usize = 4 << 10;
 /// The same on a host, which copies each header at once: so a small block is used again and again.
 const HOSTED_HEADS_BYTES: usize = 320;
 /// Room for the usual header.
-const HEAD_BYTES: usize = 160;
+pub(crate) const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(

@@ -40,7 +40,7 @@ use crate::message::digest;
 use crate::prefetch::prefetch_room;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
-use crate::replica::context::{Context, hand_on};
+use crate::replica::context::{Context, HEAD_BYTES, hand_on};
 use crate::replica::log::LogState;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::requests::Requests;
@@ -269,9 +269,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Asks the processor for what a write needs outside of this value.
     #[inline]
     pub(crate) fn prefetch_parts(&self) {
-        // The voters are kept with the disks of the members.
-        prefetch_room(self.engine.membership().voters(), 24);
+        // A few voters are kept in one allocation with their disks, which take seven times their room.
+        prefetch_room(self.engine.membership().voters(), 3 * 8);
         prefetch_room(&self.cx.frames, 2);
+        prefetch_room(&self.cx.scratch, HEAD_BYTES);
         prefetch_room(&self.effects.sends, 2);
         prefetch_room(&self.out.apply, 1);
         if self.cx.leads() {

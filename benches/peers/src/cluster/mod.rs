@@ -50,19 +50,16 @@ pub enum Place {
     Together,
     /// Clients on a thread of their own, nodes on another.
     Apart,
-    /// As in openraft's own benchmark: clients on a thread of their own, nodes on a runtime of 16 threads.
-    LikeOpenraft,
+    /// As in openraft's own benchmark: clients on a thread of their own, nodes on a runtime of so many workers.
+    LikeOpenraft(usize),
 }
-
-/// The threads of the nodes' runtime in openraft's own benchmark.
-const OPENRAFT_THREADS: usize = 16;
 
 impl Place {
     fn nodes(self) -> Result<Runtime, Failure> {
         match self {
             Self::Together | Self::Apart => one_thread(),
-            Self::LikeOpenraft => {
-                Ok(Builder::new_multi_thread().worker_threads(OPENRAFT_THREADS).enable_all().build()?)
+            Self::LikeOpenraft(workers) => {
+                Ok(Builder::new_multi_thread().worker_threads(workers).enable_all().build()?)
             }
         }
     }
@@ -72,7 +69,7 @@ impl Place {
     fn log_entries_max(self) -> usize {
         match self {
             Self::Together | Self::Apart => 16_384,
-            Self::LikeOpenraft => 262_144,
+            Self::LikeOpenraft(_) => 262_144,
         }
     }
 
@@ -80,15 +77,15 @@ impl Place {
     fn batches(self) -> (usize, usize) {
         match self {
             Self::Together | Self::Apart => (64, 64),
-            Self::LikeOpenraft => (4096, 4),
+            Self::LikeOpenraft(_) => (4096, 4),
         }
     }
 
-    fn name(self) -> &'static str {
+    fn name(self) -> String {
         match self {
-            Self::Together => "one current-thread runtime",
-            Self::Apart => "clients on a runtime of their own",
-            Self::LikeOpenraft => "clients on one thread, nodes on a runtime of 16",
+            Self::Together => "one current-thread runtime".to_owned(),
+            Self::Apart => "clients on a runtime of their own".to_owned(),
+            Self::LikeOpenraft(workers) => format!("clients on one thread, nodes on a runtime of {workers}"),
         }
     }
 }
@@ -169,10 +166,10 @@ pub fn table(plan: Plan, clients: &[usize]) -> Result<(), Failure> {
         plan.time
     );
     println!(
-        "| clients | {} | raft / better openraft | multi-paxos / better openraft | tasks / better openraft |",
+        "| clients | {} | raft / better openraft | multi-paxos / better openraft | tasks / better openraft | raft / tasks |",
         names.join(" | ")
     );
-    println!("|---|{}", "---|".repeat(names.len() + 3));
+    println!("|---|{}", "---|".repeat(names.len() + 4));
     let row = |name: String, clients: usize, batch: usize| -> Result<(), Failure> {
         let mut p50 = vec![Vec::new(); names.len()];
         let rounds = Rounds::run(&names, plan.rounds, |contestant| {
@@ -182,8 +179,8 @@ pub fn table(plan: Plan, clients: &[usize]) -> Result<(), Failure> {
         })?;
         let cell = |it: usize| format!("{} ({:.3} ms)", rate(rounds.median(it)), median(&p50[it]));
         let cells: Vec<String> = (0..names.len()).map(cell).collect();
-        let ratio = |ours| rounds.ratio(ours, &[0, 1]);
-        let ratios = [2, 3, 4].map(|it| format!("{:.2}", ratio(it)));
+        let pairs: [(usize, &[usize]); 4] = [(2, &[0, 1]), (3, &[0, 1]), (4, &[0, 1]), (2, &[4])];
+        let ratios = pairs.map(|(ours, theirs)| format!("{:.2}", rounds.ratio(ours, theirs)));
         println!("| {name} | {} | {} |", cells.join(" | "), ratios.join(" | "));
         Ok(())
     };
