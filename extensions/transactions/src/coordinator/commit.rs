@@ -3,8 +3,10 @@
 //! All partitions but the home prepare, at once. Then one entry in the home's log checks and writes the home's own keys, and is the
 //! decision. So the home locks nothing, and a transaction within one partition is that entry alone.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use consensus_api::Time;
+use consensus_api::{GroupId, Time};
 use futures::future::join_all;
 
 use crate::coordinator::{Coordinator, locked};
@@ -39,8 +41,7 @@ impl Coordinator {
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
         let after = self.now().max(self.latest()?.unwrap_or_default());
-        let mut others = self.by_group(accesses, |access| &access.key)?;
-        let accesses = others.remove(&self.group_of(&attempt.name.home)?).unwrap_or_default();
+        let (accesses, others) = self.divide(accesses, &attempt.name.home)?;
         let prepared: Vec<Bytes> = others.values().flatten().map(|access| access.key.clone()).collect();
 
         let votes = others.into_values().map(|accesses| self.prepare(&attempt, after, accesses, deadline));
@@ -73,6 +74,19 @@ impl Coordinator {
             // Only now, with its own locks on their way out, may it wait for another's.
             Err(Setback::Locked(held)) => self.clear(held, deadline).await.and(Err(Error::Conflict)),
         }
+    }
+
+    /// The accesses in the home's partition, and those in each other one.
+    fn divide(
+        &self,
+        accesses: Vec<Access>,
+        home: &Bytes,
+    ) -> Result<(Vec<Access>, BTreeMap<GroupId, Vec<Access>>), Error> {
+        if accesses.iter().all(|access| access.key == home) {
+            return Ok((accesses, BTreeMap::new()));
+        }
+        let mut others = self.by_group(accesses, |access| &access.key)?;
+        Ok((others.remove(&self.group_of(home)?).unwrap_or_default(), others))
     }
 
     async fn prepare(

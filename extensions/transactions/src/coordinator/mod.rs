@@ -76,7 +76,8 @@ impl Coordinator {
 
     /// Proposes the step, with the chores that wait for its partition.
     async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
-        let group = step.keys().next().and_then(|key| self.route.group_of(key));
+        let key = step.keys().next().filter(|_| !self.outbox.is_empty());
+        let group = key.and_then(|key| self.route.group_of(key));
         let errands = group.map(|group| self.outbox.take(group)).unwrap_or_default();
         self.send_with(errands, step, deadline).await
     }

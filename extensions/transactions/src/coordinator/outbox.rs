@@ -91,6 +91,10 @@ impl Outbox {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        locked(&self.queues).by_group.is_empty()
+    }
+
     /// The oldest chores for that group, as many as one command takes.
     pub(super) fn take(&self, group: GroupId) -> Errands {
         let mut queues = locked(&self.queues);

@@ -3,12 +3,11 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::name::Attempt;
 use crate::protocol::{Access, HeldKey, Write};
-use crate::tablet::take_where;
+use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
 /// The attempts that may share the lock of a key which they only read.
@@ -17,8 +16,8 @@ const READERS_MAX: usize = 256;
 /// A key has one lock that writes, or any number that only read. Nobody queues for a lock, so there are no deadlocks.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
-    by_key: OrdMap<Bytes, Vec<Lock>>,
-    by_holder: OrdMap<Attempt, Vec<Bytes>>,
+    by_key: TailMap<Bytes, Vec<Lock>>,
+    by_holder: TailMap<Attempt, Vec<Bytes>>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -56,8 +55,8 @@ impl Locks {
     /// Locks a key that has no [obstacle](Self::obstacle). A lock that the attempt has already stays as it is.
     pub(super) fn acquire(&mut self, holder: &Attempt, Access { key, write, .. }: Access, time: HybridTime) {
         if !self.holds(&key, holder) {
-            self.by_holder.entry(holder.clone()).or_default().push(key.clone());
-            self.by_key.entry(key).or_default().push(Lock { holder: holder.clone(), time, write });
+            self.by_holder.update(holder.clone(), |keys| keys.push(key.clone()));
+            self.by_key.update(key, |locks| locks.push(Lock { holder: holder.clone(), time, write }));
         }
     }
 
@@ -65,11 +64,11 @@ impl Locks {
     pub(super) fn release(&mut self, holder: &Attempt) -> Vec<(Bytes, Write)> {
         let mut writes = Vec::new();
         for key in self.by_holder.remove(holder).unwrap_or_default() {
-            let locks = self.by_key.remove(&key).unwrap_or_default();
-            let (own, others): (Vec<_>, Vec<_>) = locks.into_iter().partition(|lock| lock.holder == *holder);
-            writes.extend(own.into_iter().filter_map(|lock| Some((key.clone(), lock.write?))));
-            if !others.is_empty() {
-                self.by_key.insert(key, others);
+            let mut locks = self.by_key.remove(&key).unwrap_or_default();
+            let own = locks.extract_if(.., |lock| lock.holder == *holder);
+            writes.extend(own.filter_map(|lock| Some((key.clone(), lock.write?))));
+            if !locks.is_empty() {
+                self.by_key.insert(key, locks);
             }
         }
         writes
@@ -81,19 +80,21 @@ impl Locks {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.range((start, Bound::Unbounded)).filter_map(held)
+        self.by_holder.entries_from(start).filter_map(held)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let upper = Self::of_keys(take_where(&mut self.by_key, |key| **key >= *at));
+        let upper = Self::of_keys(self.by_key.take_where(|key| **key >= *at));
         *self = Self::of_keys(std::mem::take(&mut self.by_key));
         upper
     }
 
-    fn of_keys(by_key: OrdMap<Bytes, Vec<Lock>>) -> Self {
-        let mut by_holder: OrdMap<Attempt, Vec<Bytes>> = OrdMap::new();
-        for (key, locks) in &by_key {
-            locks.iter().for_each(|lock| by_holder.entry(lock.holder.clone()).or_default().push(key.clone()));
+    fn of_keys(by_key: TailMap<Bytes, Vec<Lock>>) -> Self {
+        let mut by_holder: TailMap<Attempt, Vec<Bytes>> = TailMap::default();
+        for (key, locks) in by_key.entries() {
+            locks
+                .iter()
+                .for_each(|lock| by_holder.update(lock.holder.clone(), |keys| keys.push(key.clone())));
         }
         Self { by_key, by_holder }
     }

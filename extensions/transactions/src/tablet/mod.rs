@@ -2,6 +2,7 @@
 
 mod locks;
 mod outcomes;
+mod tail_map;
 #[cfg(test)]
 pub(crate) mod tests;
 mod versions;

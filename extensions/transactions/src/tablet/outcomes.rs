@@ -3,13 +3,12 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Commit, Limits, Unsettled, Verdict};
-use crate::tablet::take_where;
+use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
 /// What a record takes in memory besides its key and answer, roughly.
@@ -20,11 +19,11 @@ const RECORD_BYTES: u64 = 160;
 pub(super) struct Outcomes {
     /// Commits, with the keys that other partitions may still have locked. These never expire: a partition that was down for a week
     /// must still learn that it has to write.
-    unsettled: OrdMap<TransactionName, (Commit, Vec<Bytes>)>,
+    unsettled: TailMap<TransactionName, (Commit, Vec<Bytes>)>,
     /// The other names of which this is the home, each with the log time of its record: committed, or else withdrawn.
-    settled: OrdMap<TransactionName, (u64, Option<Commit>)>,
+    settled: TailMap<TransactionName, (u64, Option<Commit>)>,
     /// Attempts that were aborted or finished here, and when, so that a command of theirs that comes late does nothing.
-    ended: OrdMap<Attempt, u64>,
+    ended: TailMap<Attempt, u64>,
     /// What `settled` and `ended` take.
     bytes: u64,
     /// Names that were born before this are too old. It moves only past records that go, and never to the log's time: if that jumps,
@@ -49,7 +48,7 @@ impl Outcomes {
     }
 
     pub(super) fn of(&self, attempt: &Attempt) -> Option<Verdict> {
-        self.of_name(&attempt.name).or_else(|| self.ended.contains_key(attempt).then_some(Verdict::Aborted))
+        self.of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
     pub(super) fn commit(
@@ -84,7 +83,7 @@ impl Outcomes {
     }
 
     pub(super) fn end(&mut self, attempt: Attempt, now_ms: u64) {
-        if attempt.name.born >= self.floor && !self.ended.contains_key(&attempt) {
+        if attempt.name.born >= self.floor && self.ended.get(&attempt).is_none() {
             self.bytes += bytes_of(&attempt.name, None);
             self.ended.insert(attempt, now_ms);
         }
@@ -93,19 +92,18 @@ impl Outcomes {
     /// Oldest first.
     pub(super) fn unsettled(&self, after: Option<&Attempt>) -> impl Iterator<Item = Unsettled> {
         let start = after.map_or(Bound::Unbounded, |after| Bound::Included(after.name.clone()));
-        let commits =
-            self.unsettled.range((start, Bound::Unbounded)).map(|(name, (commit, keys))| Unsettled {
-                attempt: Attempt { name: name.clone(), number: commit.number },
-                time: commit.time,
-                keys: keys.clone(),
-            });
+        let commits = self.unsettled.entries_from(start).map(|(name, (commit, keys))| Unsettled {
+            attempt: Attempt { name: name.clone(), number: commit.number },
+            time: commit.time,
+            keys: keys.clone(),
+        });
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
     /// The record that goes next: when its name was born, its log time, and whether it is one of `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
-        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
-        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
+        let settled = self.settled.first().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
+        let ended = self.ended.first().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
         settled.into_iter().chain(ended).min()
     }
 
@@ -125,9 +123,9 @@ impl Outcomes {
                 self.floor = self.floor.max(born.next());
             }
             let freed = if is_settled {
-                take_first(&mut self.settled).map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
+                self.settled.pop_first().map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
             } else {
-                take_first(&mut self.ended).map(|(attempt, _)| bytes_of(&attempt.name, None))
+                self.ended.pop_first().map(|(attempt, _)| bytes_of(&attempt.name, None))
             };
             self.bytes = self.bytes.saturating_sub(freed.unwrap_or(0));
         }
@@ -135,16 +133,11 @@ impl Outcomes {
 
     /// Decisions go with the key of their home. Both halves keep what has ended, for either may get a late command of it.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let unsettled = take_where(&mut self.unsettled, |name| *name.home >= *at);
-        let settled = take_where(&mut self.settled, |name| *name.home >= *at);
-        let moved: u64 = settled.iter().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
-        let shared: u64 = self.ended.keys().map(|attempt| bytes_of(&attempt.name, None)).sum();
+        let unsettled = self.unsettled.take_where(|name| *name.home >= *at);
+        let settled = self.settled.take_where(|name| *name.home >= *at);
+        let moved: u64 = settled.entries().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
+        let shared: u64 = self.ended.entries().map(|(attempt, _)| bytes_of(&attempt.name, None)).sum();
         self.bytes = self.bytes.saturating_sub(moved);
         Self { unsettled, settled, ended: self.ended.clone(), bytes: moved + shared, floor: self.floor }
     }
-}
-
-fn take_first<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>) -> Option<(K, V)> {
-    let first = map.get_min()?.0.clone();
-    map.remove_with_key(&first)
 }

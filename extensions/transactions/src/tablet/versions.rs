@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
+use crate::tablet::tail_map::TailMap;
 use crate::tablet::take_where;
 use crate::time::HybridTime;
 
@@ -17,7 +18,7 @@ const VERSION_BYTES: u64 = 160;
 pub(super) struct Versions {
     values: OrdMap<(Bytes, HybridTime), Write>,
     /// The writes that replaced a version, oldest first.
-    replacements: OrdMap<(HybridTime, Bytes), Replacement>,
+    replacements: TailMap<(HybridTime, Bytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
     history_bytes: u64,
     /// Earlier moments cannot be read. It moves only when a version goes, so a partition that nobody writes to can be read at any moment.
@@ -67,13 +68,13 @@ impl Versions {
 
     /// The log time at which the oldest version that is kept was replaced.
     pub(super) fn history_since_ms(&self) -> Option<u64> {
-        self.replacements.get_min().map(|(_, replacement)| replacement.at_ms)
+        self.replacements.first().map(|(_, replacement)| replacement.at_ms)
     }
 
     /// Removes up to `count` versions that were replaced long enough ago, or for which there is no room.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for _ in 0..count {
-            let Some(((time, key), Replacement { at_ms, bytes })) = self.replacements.get_min() else {
+            let Some(((time, key), Replacement { at_ms, bytes })) = self.replacements.first() else {
                 return;
             };
             if now_ms.saturating_sub(*at_ms) < limits.history_ms
@@ -108,8 +109,8 @@ impl Versions {
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let values = take_where(&mut self.values, |(key, _)| **key >= *at);
-        let replacements = take_where(&mut self.replacements, |(_, key)| **key >= *at);
-        let history_bytes = replacements.values().map(|replacement| replacement.bytes).sum();
+        let replacements = self.replacements.take_where(|(_, key)| **key >= *at);
+        let history_bytes = replacements.entries().map(|(_, replacement)| replacement.bytes).sum();
         self.history_bytes = self.history_bytes.saturating_sub(history_bytes);
         Self { values, replacements, history_bytes, horizon: self.horizon }
     }
