@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorate::{
-    ApplyOn, Engine, Error, FileLog, FileLogConfig, FileLogs, GroupId, Host, HostConfig, LocalNetwork,
+    ApplyOn, Engine, Error, FileLog, FileLogConfig, FileLogs, GroupId, Host, HostConfig, Index, LocalNetwork,
     MemoryLog, MemoryLogs, Node, NodeConfig, ReadLevel, RecoveryMode, StartError, Tcp,
 };
 use tests::sum::Sum;
@@ -95,6 +95,17 @@ pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
     }
     wait_while(|| hosts.iter().map(|host| host.status().leading).sum::<usize>() != 6).await;
     wait_while(|| hosts.iter().any(|host| host.resting(3) != Some(groups[2][0].status().generation))).await;
+
+    // A read that the state answers as it is counts as no request.
+    add(&groups[0][0], 1).await;
+    let read_until_resting = async {
+        while hosts.iter().any(|host| host.resting(1).is_none()) {
+            let reads = groups[0].iter().map(|node| node.read_at(ReadLevel::AtLeast(Index(1)), |_| ()));
+            try_join_all(reads).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), read_until_resting).await.unwrap();
 }
 
 pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: Engine>() {

@@ -112,7 +112,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Takes a read of this level.
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
-        self.requests.reads.push(now, level, ticket, &mut self.out.reads);
+        match level {
+            // It waits for nothing, so a group that rests goes on resting.
+            ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => self.out.reads.push(ticket),
+            _ => self.requests.reads.push(now, level, ticket, &mut self.out.reads),
+        }
     }
 
     /// The log reports all writes up to `seq` durable.

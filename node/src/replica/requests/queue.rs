@@ -221,7 +221,8 @@ impl<P> Queue<P> {
         let first = self.queued.front()?;
         let (deadline, kind) = (first.deadline, first.wanted.kind());
         let (commands, bytes) = self.fitting(kind, bytes_max);
-        let mut body = BytesMut::with_capacity(bytes);
+        let of_sessions = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
+        let mut body = BytesMut::with_capacity(bytes + of_sessions);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
         let (mut latest, mut younger) = (deadline, VecDeque::new());
         while let Some(next) = self.queued.front().filter(|next| next.wanted.kind() == kind) {

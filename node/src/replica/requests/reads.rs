@@ -120,8 +120,12 @@ impl<R> Reads<R> {
     /// Whether there is no read, round or timer, so that no call but for a new read has any effect.
     #[inline]
     pub(crate) fn have_no_work(&self) -> bool {
-        // Every read that waits has a deadline.
-        self.next_expiry == Time::MAX && self.rounds.is_empty() && !self.refresh && self.freshness.is_idle()
+        let are_none = self.queue.is_empty() && self.leased.is_empty() && self.answered.is_empty();
+        are_none
+            && self.rounds.is_empty()
+            && !self.refresh
+            && self.freshness.is_idle()
+            && self.next_expiry == Time::MAX
     }
 
     /// All that must be kept of reads while there are none: the next id, and how fresh the state is.
@@ -300,6 +304,16 @@ mod tests {
         reads.ready(Index(3), &mut ready);
         assert!(reads.is_empty());
         assert_eq!(ready, ["a", "b"]);
+    }
+
+    #[test]
+    fn a_read_whose_deadline_never_comes_is_work() {
+        for level in [ReadLevel::Linearizable, ReadLevel::Lease, ReadLevel::AtLeast(Index(1))] {
+            let mut reads = Reads::new(Duration::MAX, Duration::MAX, Duration::MAX);
+            assert!(reads.have_no_work());
+            reads.push(Time::ZERO, level, "a", &mut Vec::new());
+            assert!(!reads.have_no_work(), "{level:?}");
+        }
     }
 
     #[test]
