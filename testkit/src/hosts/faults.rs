@@ -83,6 +83,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: None });
     }
 
+    /// As [`crash_amid_writes`](Self::crash_amid_writes), and the process is started again after so long.
+    pub fn crash_amid_writes_for(&mut self, node: impl Into<NodeId>, operations: u64, down_for: Duration) {
+        self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: Some(down_for) });
+    }
+
     /// A process stands still. Its clocks go on, and frames wait for it.
     pub fn pause(&mut self, node: impl Into<NodeId>) {
         self.pause_until(node.into(), Duration::MAX);

@@ -4,6 +4,8 @@
 //! [transport](SimulatedTransport) and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] takes the next event from one queue in
 //! virtual time, and runs the runtime that it woke until no task has anything to do. A crash drops the runtime with all its tasks.
 //!
+//! A [`Fault`] strikes machines. [`Hindrances`] strike single replicas.
+//!
 //! A run fails, by a panic that names its seed, if any task of a process panics or never comes to wait.
 //!
 //! # One seed, one run
@@ -17,11 +19,14 @@
 //! To test it, run a seed twice and compare the [digests](Simulation::digest).
 
 mod agenda;
+mod bundle;
 mod clock;
 mod disk;
 mod executor;
 mod faults;
 mod health;
+mod hindered;
+mod hindrances;
 mod machine;
 mod network;
 mod process;
@@ -32,6 +37,8 @@ pub use clock::{SimulatedClock, WALL_START};
 pub use disk::{Disk, SlowStorage};
 pub use faults::Fault;
 pub use health::Health;
+pub use hindered::{Hindered, HinderedLog};
+pub use hindrances::{Hindrance, Hindrances, Tally};
 pub use machine::{Boot, BootError};
 pub use network::{SimulatedTransport, Traffic};
 pub use process::Process;

@@ -1,0 +1,52 @@
+//! Finds the frames of groups in what hosts send each other. `docs/wire-format.md` has the form of a bundle.
+
+use bytes::Buf;
+use consensus_api::{Frame, Generation, GroupId};
+
+const BUNDLE: u8 = 19;
+/// No host runs a group of this number.
+const NOBODY: GroupId = GroupId(u32::MAX);
+
+/// The groups that a frame has something for.
+pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
+    addresses(frame).map_or_else(|| vec![GroupId::ZERO], |found| found.iter().map(|it| it.0).collect())
+}
+
+/// The frame without what it has for this group; `None` if nothing is left. What the hosts tell each other of the group stays.
+pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
+    let Some(addresses) = addresses(&frame) else { return (group != GroupId::ZERO).then_some(frame) };
+    let mut head = frame.head.to_vec();
+    for (_, offset) in addresses.into_iter().filter(|(addressee, _)| *addressee == group) {
+        head[offset..offset + 4].copy_from_slice(&NOBODY.0.to_le_bytes());
+    }
+    Some(Frame { head: head.into(), body: frame.body })
+}
+
+/// The group of each frame in a bundle, and where in the head its number is. `None` for a frame of group 0, which travels as it is.
+fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
+    let (mut rest, mut found) = (frame.head.clone(), Vec::new());
+    rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;
+    while let Ok(kind) = rest.try_get_u8() {
+        let skipped = match kind {
+            1 | 2 => {
+                let offset = frame.head.len() - rest.len();
+                found.push((GroupId(rest.get_u32_le()), offset));
+                let head_bytes = rest.get_u32_le();
+                rest.advance(head_bytes as usize);
+                if kind == 1 { rest.get_u32_le() as usize } else { 0 }
+            }
+            3 => 3 * 8 + 1,
+            4 => {
+                rest.advance(4);
+                Generation::decode(&mut rest).expect("the simulated network damages no frame");
+                rest.advance(8 + 4);
+                rest.get_u8().into()
+            }
+            5 | 6 => 4,
+            7 | 8 => 0,
+            _ => panic!("a bundle has an item of kind {kind}; teach the simulator its length"),
+        };
+        rest.advance(skipped);
+    }
+    Some(found)
+}
