@@ -11,6 +11,7 @@ use testkit::hosts::Process;
 use testkit::linearizability::Call;
 
 use super::laws::{Fate, History, KEPT, ONCE, Write};
+use super::storm::{Exposed, Fates};
 use super::table::{Append, Look, Rows, Table};
 use crate::{Error, Key, KeyRange, Partitions, Span};
 
@@ -31,12 +32,15 @@ pub(crate) struct Actor {
     pub(crate) partitions: Partitions<Table>,
     pub(crate) process: Process,
     pub(crate) history: Arc<Mutex<History>>,
+    pub(crate) fates: Fates,
     pub(crate) logs: Arc<dyn Logs>,
 }
 
 /// The logs of a host, whatever its engine.
 pub(crate) trait Logs: Send + Sync {
     fn groups(&self) -> Vec<GroupId>;
+
+    fn resting(&self) -> usize;
 
     fn remove(&self, group: GroupId) -> BoxFuture<'_, ()>;
 }
@@ -46,8 +50,28 @@ impl<E> Logs for Host<(), E> {
         self.groups()
     }
 
+    fn resting(&self) -> usize {
+        self.status().resting
+    }
+
     fn remove(&self, group: GroupId) -> BoxFuture<'_, ()> {
         Box::pin(async move { self.remove(group).await.unwrap() })
+    }
+}
+
+impl Exposed for Actor {
+    type State = Table;
+
+    fn partitions(&self) -> &Partitions<Table> {
+        &self.partitions
+    }
+
+    fn groups_resting(&self) -> usize {
+        self.logs.resting()
+    }
+
+    fn keys() -> Vec<Vec<u8>> {
+        all_keys().map(|key| key.as_ref().to_vec()).collect()
     }
 }
 
@@ -116,11 +140,11 @@ impl Actor {
         self.history().ballots.remove(&(self.process.id(), group));
     }
 
-    /// Notes a replica that is to vote, and that the others know by another log.
+    /// Notes a replica that is to vote, and that the others know by another log, unless a storm has taken that.
     pub(crate) fn audit_logs(&self) {
         let (site, map) = (self.partitions.site(), self.partitions.map());
         for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(site.id)) {
-            if site.presence(group).lacks_log.is_some() {
+            if site.presence(group).lacks_log.is_some() && self.fates.loser_of(group) != Some(site.id) {
                 self.history().breach(KEPT, format!("host {} has another log of group {group}", site.id));
             }
         }
@@ -128,6 +152,9 @@ impl Actor {
 
     async fn goes_on_after(&self, chance: &mut Random, millis_max: u64) -> bool {
         self.process.sleep(Duration::from_millis(chance.between(1, millis_max))).await;
+        while self.fates.is_lull() {
+            self.process.sleep(Duration::from_millis(chance.between(1, millis_max))).await;
+        }
         !self.history().is_over
     }
 

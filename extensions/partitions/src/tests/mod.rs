@@ -10,6 +10,7 @@ mod files;
 mod hosts;
 pub(crate) mod laws;
 mod stories;
+mod storm;
 pub(crate) mod table;
 mod votes;
 mod world;
@@ -17,9 +18,10 @@ mod world;
 use std::ops::Range;
 
 use quorate::{MultiPaxos, Raft};
-use testkit::hosts::Fault;
 
+use self::storm::{Storm, Troubles, assert_all_occur};
 use self::world::{Breaches, Cast, SECOND, Tested, World};
+use crate::{Map, Partition, Partitions};
 
 /// These, unless the environment names others.
 fn seeds(usual: Range<u64>) -> Range<u64> {
@@ -38,27 +40,27 @@ fn assert_lawful(what: impl std::fmt::Display, breaches: Breaches) {
 }
 
 /// Five hosts with clients and operators; one joins later. Every third seed has fixed partitions.
-fn storm<E: Tested>(seed: u64, seconds: u32) -> World {
+fn storm<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
     let slots = (seed % 3 == 2).then_some(3);
     let mut world =
         World::new::<E>(seed, Cast { first_hosts: 4, slots, has_operators: true, ..Cast::busy(5) });
     world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
-    world.sim.run_with_faults(&Fault::ALL, 2 * SECOND, seconds * SECOND);
-    world
+    let occurred = Storm::new(&mut world.sim, world.fates.clone()).rage(SECOND, seconds * SECOND, |_| ());
+    (world, occurred)
 }
 
 fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
     let (mut answered, mut splits, mut moves) = (0, 0, 0);
-    for seed in seeds.clone() {
-        let mut world = storm::<E>(seed, 20);
+    assert_all_occur(seeds.clone(), |seed| {
+        let (mut world, occurred) = storm::<E>(seed, 20);
         assert_lawful(format_args!("seed {seed}"), world.finish());
-        println!("seed {seed} keeps all laws");
         let map = world.map(1);
         answered += world.history().answered();
         splits +=
             map.partitions().iter().skip(1).filter(|partition| partition.span.range().is_some()).count();
         moves += world.history().moved_groups();
-    }
+        occurred
+    });
     println!("{answered} writes were answered, {splits} ranges split, {moves} groups moved");
     assert!(seeds.count() == 1 || (answered > 50 && splits > 0 && moves > 0), "too little has happened");
 }
@@ -70,7 +72,7 @@ fn laws_hold_under_random_faults_on_raft() {
 
 #[test]
 fn laws_hold_under_random_faults_on_multi_paxos() {
-    laws_hold_under_random_faults::<MultiPaxos>(seeds(1..3));
+    laws_hold_under_random_faults::<MultiPaxos>(seeds(0..2));
 }
 
 #[test]
@@ -83,5 +85,5 @@ fn laws_hold_for_many_seeds() {
 
 #[test]
 fn a_seed_gives_the_same_run() {
-    assert_eq!(storm::<Raft>(1, 5).sim.digest(), storm::<Raft>(1, 5).sim.digest());
+    assert_eq!(storm::<Raft>(1, 5).0.sim.digest(), storm::<Raft>(1, 5).0.sim.digest());
 }

@@ -13,6 +13,7 @@ use testkit::hosts::{Boot, Setup, Simulation};
 use super::actors::{Actor, all_keys};
 use super::files::Files;
 use super::laws::{ENDS, History, Law};
+use super::storm::Fates;
 use super::votes::Witness;
 use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
@@ -63,26 +64,30 @@ impl Cast {
 
 pub(crate) struct World {
     pub(crate) sim: Simulation<Actor>,
+    pub(crate) fates: Fates,
     history: Arc<Mutex<History>>,
 }
 
 impl World {
     pub(crate) fn new<E: Tested>(seed: u64, cast: Cast) -> Self {
-        let history = Arc::<Mutex<History>>::default();
-        let shared = history.clone();
+        let (history, fates) = (Arc::<Mutex<History>>::default(), Fates::default());
+        let shared = (history.clone(), fates.clone());
         let mut setup = Setup::new(seed, cast.hosts);
         setup.tells = std::env::var_os("QUORATE_TELL").is_some();
         let sim = Simulation::new(setup, Files::new, move |Boot { process, storage, transport }| {
-            let history = shared.clone();
+            let (history, fates) = shared.clone();
             async move {
                 // Logs are short and pieces small, so that whoever lags needs a snapshot, and a split takes many steps.
                 let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
                 let map = Arc::new(OnceLock::new());
+                let (storage, transport) =
+                    (fates.hindrances.wrap(&process, storage), fates.hindrances.wrap(&process, transport));
                 let storage =
                     Witness { storage, host: process.id(), history: history.clone(), map: map.clone() };
                 let host = Host::<()>::builder("table", process.id()).storage(storage).transport(transport);
                 let host = host.engine::<E>().group_config(groups).clock(process.clock());
-                let host = host.simulated(process.seed()).start()?;
+                let host = host.config(fates.config_of(process.id())).simulated(process.seed()).start()?;
+                fates.befall(&host).await?;
                 let builder =
                     Partitions::open(&host).engine_options(E::options()).hosts(1..=cast.first_hosts);
                 let builder = builder.config(PartitionsConfig::default().piece_bytes_max(8));
@@ -91,7 +96,8 @@ impl World {
                     Some(slots) => builder.by_hash(slots),
                     None => builder.by_range([""]),
                 };
-                let actor = Actor { partitions: builder.start()?, process, history, logs: Arc::new(host) };
+                let actor =
+                    Actor { partitions: builder.start()?, process, history, fates, logs: Arc::new(host) };
                 map.get_or_init(|| actor.partitions.site().latest.clone());
                 if cast.has_clients {
                     tokio::spawn(actor.clone().be_client());
@@ -102,7 +108,7 @@ impl World {
                 Ok(actor)
             }
         });
-        Self { sim, history }
+        Self { sim, fates, history }
     }
 
     /// A world whose partitions serve, with a value at each key.

@@ -8,6 +8,7 @@ use testkit::Random;
 use testkit::hosts::Process;
 
 use super::history::{Answer, History, Key, Lists, Operation};
+use super::storm::Fates;
 use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
 
 pub(super) const KEYS: Key = 12;
@@ -103,6 +104,7 @@ pub(super) struct Client {
     pub(super) table: Table,
     pub(super) process: Process,
     pub(super) notes: Arc<Mutex<Notes>>,
+    pub(super) fates: Fates,
     pub(super) random: Random,
     pub(super) pause_max: Duration,
 }
@@ -116,6 +118,9 @@ impl Client {
         loop {
             let pause = self.random.below(self.pause_max.as_micros() as u64);
             self.process.sleep(Duration::from_micros(pause)).await;
+            if self.fates.is_lull() {
+                continue;
+            }
             if self.notes().is_over {
                 return;
             }

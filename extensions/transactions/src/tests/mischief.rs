@@ -1,5 +1,6 @@
 //! [`Mischief`]: a route on which commands come twice and late, answers are lost, and the process dies between any two of them.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use quorate_partitions::Error;
 use testkit::Random;
 use testkit::hosts::Process;
 
-use crate::protocol::{Answer, Command, Query, Reply};
+use crate::protocol::{Answer, Chore, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route};
 
 /// What happens to a command.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Prank {
     /// It is kept back, and its sender never learns what became of it.
     Delay,
@@ -23,6 +24,31 @@ pub(super) enum Prank {
     LoseAnswer,
     DieBefore,
     DieAfter,
+}
+
+impl Prank {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Delay, Self::Repeat, Self::LoseAnswer, Self::DieBefore, Self::DieAfter];
+}
+
+/// What a command does for a transaction over several partitions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Phase {
+    Prepare,
+    Decide,
+    Finish,
+}
+
+impl Phase {
+    pub(super) const ALL: [Self; 3] = [Self::Prepare, Self::Decide, Self::Finish];
+
+    fn is_in(self, Command { step, chores, .. }: &Command) -> bool {
+        match self {
+            Self::Prepare => matches!(step, Step::Prepare { .. }),
+            Self::Decide => matches!(step, Step::Commit { prepared, .. } if !prepared.is_empty()),
+            Self::Finish => chores.iter().any(|chore| matches!(chore, Chore::Finish { .. })),
+        }
+    }
 }
 
 type Script = Box<dyn FnMut(&Command) -> Option<Prank> + Send>;
@@ -40,6 +66,10 @@ pub(super) struct Pranks {
     pub(super) script: Option<Script>,
     /// How many commands tables have sent.
     pub(super) sent: usize,
+    /// The home of the last transaction that has sent a `Prepare`, or its decision after that.
+    pub(super) last_home: Option<Bytes>,
+    /// What chance has done, and to which commands.
+    pub(super) played: BTreeSet<(Phase, Prank)>,
 }
 
 #[derive(Clone)]
@@ -54,6 +84,11 @@ impl Mischief {
     fn draw(&self, command: &Command) -> Option<Prank> {
         let (mut pranks, mut random) = (self.pranks.lock().unwrap(), self.random.lock().unwrap());
         pranks.sent += 1;
+        if let Step::Prepare { attempt, .. } | Step::Commit { attempt, .. } = &command.step
+            && (Phase::Prepare.is_in(command) || Phase::Decide.is_in(command))
+        {
+            pranks.last_home = Some(attempt.name.home.clone());
+        }
         if let Some(script) = &mut pranks.script {
             return script(command);
         }
@@ -62,7 +97,10 @@ impl Mischief {
         } else {
             &[Prank::Delay, Prank::Repeat, Prank::Repeat, Prank::LoseAnswer]
         };
-        random.pick(kinds).copied().filter(|_| random.one_in(pranks.one_in))
+        let prank = random.pick(kinds).copied().filter(|_| random.one_in(pranks.one_in))?;
+        let phases = Phase::ALL.into_iter().filter(|phase| phase.is_in(command));
+        pranks.played.extend(phases.map(|phase| (phase, prank)));
+        Some(prank)
     }
 
     async fn die(&self) {

@@ -9,23 +9,55 @@ mod history;
 mod mischief;
 mod model;
 mod stories;
+#[path = "../../../partitions/src/tests/storm.rs"]
+mod storm;
 mod sweeping;
 mod world;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use self::world::{Ground, Scenario, World, simulate};
+use quorate_partitions::{Map, Partition, Partitions};
+
+use self::mischief::{Phase, Prank};
+use self::storm::assert_all_occur;
+use self::world::{Ground, Report, Scenario, World, simulate};
 
 fn scenario(ground: Ground, seed: u64) -> Scenario {
-    Scenario { ground, seed, is_bounded: seed % 2 == 1, is_hashed: seed % 5 == 2 }
+    let clocks_lie = ground != Ground::Model && seed % 4 == 3;
+    Scenario { ground, seed, is_bounded: seed % 2 == 1, is_hashed: seed % 5 == 2, clocks_lie }
+}
+
+fn lawful(scenario: Scenario) -> Report {
+    simulate(scenario).unwrap_or_else(|breach| panic!("seed {}: {breach:?}", scenario.seed))
+}
+
+fn assert_busy(reports: &[Report]) {
+    let (commits, runs) = (reports.iter().map(|report| report.commits).sum::<usize>(), reports.len());
+    println!("{commits} commits in {runs} runs");
+    assert!(commits >= 10 * runs, "{commits} commits in {runs} runs prove little");
 }
 
 fn all_laws_hold(ground: Ground, seeds: Range<u64>) {
-    let run =
-        |seed| simulate(scenario(ground, seed)).unwrap_or_else(|breach| panic!("seed {seed}: {breach:?}"));
-    let (commits, runs) = (seeds.clone().map(run).sum::<usize>(), seeds.count());
-    println!("{ground:?}: {commits} commits in {runs} runs");
-    assert!(commits >= 10 * runs, "{commits} commits in {runs} runs prove little");
+    let mut reports = Vec::new();
+    assert_all_occur(seeds, |seed| {
+        let report = lawful(scenario(ground, seed));
+        let troubles = report.troubles.clone();
+        reports.push(report);
+        troubles
+    });
+    assert_busy(&reports);
+    let has_lost_a_home = reports.iter().any(|report| report.homes_killed > 0);
+    assert!(reports.len() == 1 || has_lost_a_home, "no leader of a home has died amid a transaction");
+}
+
+fn all_laws_hold_on_the_model(seeds: Range<u64>) {
+    let reports: Vec<Report> = seeds.map(|seed| lawful(scenario(Ground::Model, seed))).collect();
+    assert_busy(&reports);
+    let played: BTreeSet<_> = reports.iter().flat_map(|report| &report.pranks).collect();
+    for pair in Phase::ALL.into_iter().flat_map(|phase| Prank::ALL.map(|prank| (phase, prank))) {
+        assert!(reports.len() == 1 || played.contains(&pair), "{pair:?} has not occurred");
+    }
 }
 
 /// Those that `QUORATE_SEED` and `QUORATE_SEEDS` ask for.
@@ -37,7 +69,7 @@ fn more_seeds(count: u64) -> Range<u64> {
 
 #[test]
 fn all_laws_hold_on_raft_under_faults_splits_and_moves() {
-    all_laws_hold(Ground::Raft, 0..1);
+    all_laws_hold(Ground::Raft, 0..2);
 }
 
 #[test]
@@ -47,7 +79,15 @@ fn all_laws_hold_on_multi_paxos_under_faults_splits_and_moves() {
 
 #[test]
 fn all_laws_hold_on_the_model_of_partitions() {
-    all_laws_hold(Ground::Model, 0..12);
+    all_laws_hold_on_the_model(0..12);
+}
+
+#[test]
+fn all_laws_but_those_of_real_time_hold_when_clocks_leave_their_bounds() {
+    let lying = |seed| Scenario { is_bounded: true, clocks_lie: true, ..Scenario::new(Ground::Model, seed) };
+    let reports: Vec<Report> = more_seeds(2).map(lying).map(lawful).collect();
+    assert_busy(&reports);
+    assert!(reports.iter().all(|report| report.lies > 0), "no clock has left its bound");
 }
 
 #[test]
@@ -65,7 +105,7 @@ fn many_seeds_on_multi_paxos() {
 #[test]
 #[ignore = "computes for long"]
 fn many_seeds_on_the_model() {
-    all_laws_hold(Ground::Model, more_seeds(100));
+    all_laws_hold_on_the_model(more_seeds(100));
 }
 
 #[test]

@@ -1,22 +1,23 @@
 //! [`World`]: four simulated hosts with a table each, on real partitions or on the model.
 
-use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, StartError};
+use consensus_api::{Engine, NodeId};
 use node::{Choice, Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::FileLogs;
 use testkit::Random;
-use testkit::hosts::{Boot, Fault, Process, Setup, Simulation};
+use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
 
 use super::clients::{Client, KEYS, Notes, key, lists, stored};
 use super::files::Files;
 use super::history::{Breach, Key, Law, Lists, require};
-use super::mischief::{Mischief, Pranks};
+use super::mischief::{Mischief, Phase, Prank, Pranks};
 use super::model::Model;
+use super::storm::{Exposed, Fates, Storm, Troubles};
 use crate::protocol::{Answer, Leftovers, Query};
 use crate::route::{Freshness, Route, Router};
 use crate::{Error, Table, TableConfig, Tablet};
@@ -42,7 +43,25 @@ pub(super) struct Scenario {
     pub(super) is_bounded: bool,
     /// Fixed partitions instead of ranges.
     pub(super) is_hashed: bool,
+    /// Whether clocks leave the bound that they state. Nothing is promised about real time then.
+    pub(super) clocks_lie: bool,
 }
+
+/// What has happened in a run.
+#[derive(Default, Debug)]
+pub(super) struct Report {
+    /// Transactions that were answered as committed.
+    pub(super) commits: usize,
+    pub(super) troubles: Troubles,
+    pub(super) pranks: BTreeSet<(Phase, Prank)>,
+    /// Leaders of a home that died amid a transaction.
+    pub(super) homes_killed: usize,
+    /// Clocks that were set beyond their bound.
+    pub(super) lies: usize,
+}
+
+/// Keeps a host, whatever its engine, and counts the groups that rest there.
+type Resting = Arc<dyn Fn() -> usize + Send + Sync>;
 
 #[derive(Clone)]
 pub(super) struct App {
@@ -50,7 +69,23 @@ pub(super) struct App {
     /// Without mischief.
     pub(super) route: Arc<dyn Route>,
     pub(super) partitions: Option<Partitions<Tablet>>,
-    _host: Arc<dyn Any + Send + Sync>,
+    resting: Resting,
+}
+
+impl Exposed for App {
+    type State = Tablet;
+
+    fn partitions(&self) -> &Partitions<Tablet> {
+        self.partitions.as_ref().expect("the model has a storm of its own")
+    }
+
+    fn groups_resting(&self) -> usize {
+        (self.resting)()
+    }
+
+    fn keys() -> Vec<Vec<u8>> {
+        (0..KEYS).map(|it| key(it).to_vec()).collect()
+    }
 }
 
 pub(super) struct World {
@@ -59,33 +94,40 @@ pub(super) struct World {
     scenario: Scenario,
     notes: Arc<Mutex<Notes>>,
     pranks: Arc<Mutex<Pranks>>,
+    fates: Fates,
     random: Random,
 }
 
-type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Arc<dyn Any + Send + Sync>);
+type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Resting);
 
-fn open<E: Engine + Choice>(boot: Boot<FileLogs>, is_hashed: bool) -> Result<Opened, StartError> {
+async fn open<E: Engine + Choice>(
+    boot: Boot<FileLogs>,
+    fates: &Fates,
+    is_hashed: bool,
+) -> Result<Opened, BootError> {
     let Boot { process, storage, transport } = boot;
     // Snapshots are frequent, so that tablets with locks and decisions are restored from them.
     let config = NodeConfig::default().snapshot_every_entries(40).keep_bytes(1 << 10);
     let host = Host::<()>::builder("table", process.id())
-        .storage(storage)
-        .transport(transport)
+        .storage(fates.hindrances.wrap(&process, storage))
+        .transport(fates.hindrances.wrap(&process, transport))
         .engine::<E>()
         .clock(process.clock())
+        .config(fates.config_of(process.id()))
         .group_config(config)
         .simulated(process.seed())
         .start()?;
+    fates.befall(&host).await?;
     let builder = Partitions::<Tablet>::open(&host).hosts(1..=HOSTS).copies(3);
     let builder =
         if is_hashed { builder.by_hash(4) } else { builder.by_range(CUTS.map(|cut| key(cut).to_vec())) };
     let partitions = builder.start()?;
-    Ok((Arc::new(Router::new(partitions.clone())), Some(partitions), Arc::new(host)))
+    Ok((Arc::new(Router::new(partitions.clone())), Some(partitions), Arc::new(move || host.status().resting)))
 }
 
 impl Scenario {
     pub(super) const fn new(ground: Ground, seed: u64) -> Self {
-        Self { ground, seed, is_bounded: false, is_hashed: false }
+        Self { ground, seed, is_bounded: false, is_hashed: false, clocks_lie: false }
     }
 
     /// What all durations are multiples of. The model has no elections to wait for.
@@ -113,26 +155,28 @@ impl World {
         let notes = Arc::new(Mutex::new(Notes::default()));
         notes.lock().unwrap().is_over = true;
         CUTS.iter().for_each(|cut| model.split(&key(*cut)));
-        let shared = (model.clone(), pranks.clone(), notes.clone());
+        let fates = Fates::default();
+        let shared = (model.clone(), pranks.clone(), notes.clone(), fates.clone());
         let sim = Simulation::new(setup, Files::new, move |boot| {
-            let (model, pranks, notes) = shared.clone();
+            let (model, pranks, notes, fates) = shared.clone();
             async move {
                 let process = boot.process.clone();
-                let (route, partitions, host): Opened = match scenario.ground {
-                    Ground::Model => (Arc::new(model.route(&process)), None, Arc::new(())),
-                    Ground::Raft => open::<Raft>(boot, scenario.is_hashed)?,
-                    Ground::MultiPaxos => open::<MultiPaxos>(boot, scenario.is_hashed)?,
+                let (route, partitions, resting): Opened = match scenario.ground {
+                    Ground::Model => (Arc::new(model.route(&process)), None, Arc::new(|| 0)),
+                    Ground::Raft => open::<Raft>(boot, &fates, scenario.is_hashed).await?,
+                    Ground::MultiPaxos => open::<MultiPaxos>(boot, &fates, scenario.is_hashed).await?,
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
                 let mischief = Mischief { route: route.clone(), process: process.clone(), pranks, random };
                 tokio::spawn(mischief.clone().deliver_late(scenario.beat() * 2));
                 let config = scenario.config().seed(Some(process.random("table").next()));
                 let table = Table::start(Box::new(mischief), Arc::new(process.clock()), config)?;
-                spawn_clients(&table, &process, &notes, scenario);
-                Ok(App { table, route, partitions, _host: host })
+                spawn_clients(&table, &process, &notes, &fates, scenario);
+                Ok(App { table, route, partitions, resting })
             }
         });
-        let mut world = Self { sim, model, scenario, notes, pranks, random: Random::new(scenario.seed) };
+        let mut world =
+            Self { sim, model, scenario, notes, pranks, fates, random: Random::new(scenario.seed) };
         for host in 1..=HOSTS {
             world.on(host, |app| async move {
                 if let Some(partitions) = app.partitions {
@@ -179,41 +223,55 @@ impl World {
         self.pranks().one_in = pranks_one_in;
         self.pranks().deaths_one_in = if self.scenario.ground == Ground::Model { 12 } else { 20 };
         for host in 1..=HOSTS {
-            let (notes, scenario) = (self.notes.clone(), self.scenario);
+            let (notes, fates, scenario) = (self.notes.clone(), self.fates.clone(), self.scenario);
             self.sim.spawn(host, move |app, process| async move {
-                spawn_clients(&app.table, &process, &notes, scenario);
+                spawn_clients(&app.table, &process, &notes, &fates, scenario);
             });
         }
     }
 
     /// Lets so many beats pass, with faults, splits and moves.
-    pub(super) fn storm(&mut self, beats: u32) {
-        let beat = self.scenario.beat();
-        let faults: &[Fault] = match self.scenario.ground {
-            Ground::Model => &[Fault::Kill, Fault::Pause, Fault::WallJump],
-            _ => &Fault::ALL,
-        };
-        for _ in 0..beats {
-            self.sim.run_for(beat * self.random.below(2000) as u32 / 1000);
-            let (at, host) = (key(self.random.below(KEYS.into()) as Key), self.random.between(1, HOSTS));
-            match (self.random.below(12), self.scenario.ground) {
-                (0..=1, _) => self.sim.inject(*self.random.pick(faults).unwrap()),
-                (2..=3, Ground::Model) => self.model.split(&at),
-                (4, Ground::Model) => {
-                    self.model.stall(&at, self.sim.now() + beat * self.random.below(16) as u32);
+    pub(super) fn storm(&mut self, beats: u32) -> Report {
+        let (mut report, scenario) = (Report::default(), self.scenario);
+        let beat = scenario.beat();
+        if scenario.ground == Ground::Model {
+            for _ in 0..beats {
+                self.beat_on_the_model();
+                report.lies += usize::from(scenario.clocks_lie && may_lie(&mut self.sim, &mut self.random));
+            }
+            return report;
+        }
+        let (random, pranks) = (&mut self.random, &self.pranks);
+        let meanwhile = |sim: &mut Simulation<App>| {
+            let (at, host) = (key(random.below(KEYS.into()) as Key), random.between(1, HOSTS));
+            match random.below(8) {
+                0 | 1 => drop(sim.spawn(host, async move |app, _| app.partitions?.split(&at[..]).await.ok())),
+                2 => drop(sim.spawn(host, async move |app, _| move_some_replica(app.partitions?, &at).await)),
+                drawn if drawn == 3 || report.homes_killed == 0 => {
+                    report.homes_killed += usize::from(kill_a_home(sim, pranks, random));
                 }
-                (2..=3, _) => self.change(host, async move |it| drop(it.split(at.as_slice()).await)),
-                (4, _) => self.change(host, async move |it| move_some_replica(it, &at).await),
                 _ => {}
             }
-        }
+            report.lies += usize::from(scenario.clocks_lie && may_lie(sim, random));
+        };
+        report.troubles =
+            Storm::new(&mut self.sim, self.fates.clone()).rage(beat * 2, beat * beats, meanwhile);
+        report
     }
 
-    fn change<F>(&mut self, host: u64, work: impl FnOnce(Partitions<Tablet>) -> F + Send + 'static)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.sim.spawn(host, |app, _| work(app.partitions.unwrap()));
+    fn beat_on_the_model(&mut self) {
+        let beat = self.scenario.beat();
+        self.sim.run_for(beat * self.random.below(2000) as u32 / 1000);
+        // The seeds of the seeded bugs count on each of these draws.
+        let (at, _) = (key(self.random.below(KEYS.into()) as Key), self.random.between(1, HOSTS));
+        match self.random.below(12) {
+            0..=1 => {
+                self.sim.inject(*self.random.pick(&[Fault::Kill, Fault::Pause, Fault::WallJump]).unwrap());
+            }
+            2..=3 => self.model.split(&at),
+            4 => self.model.stall(&at, self.sim.now() + beat * self.random.below(16) as u32),
+            _ => {}
+        }
     }
 
     /// Ends faults and clients, and checks all laws. Returns how many transactions were answered as committed.
@@ -240,6 +298,9 @@ impl World {
             left.is_none() && self.pranks().late.is_empty()
         });
         let last = self.read(1, 0..KEYS).map_err(|error| Breach(Law::Recovers, error.to_string()))?;
+        if self.scenario.clocks_lie {
+            notes.lock().unwrap().history.0.iter_mut().for_each(|operation| operation.began = None);
+        }
         notes.lock().unwrap().history.check(&last, self.scenario.is_bounded)?;
         require(is_tidy, Law::Recovers, || format!("this is left behind: {left:?}"))?;
         Ok(commits(&notes))
@@ -249,34 +310,68 @@ impl World {
 /// A clock may have been ahead by all that is allowed: ten seconds, which are so many beats of the model, and some more.
 const PATIENCE_BEATS: u32 = 300;
 
-fn spawn_clients(table: &Table, process: &Process, notes: &Arc<Mutex<Notes>>, scenario: Scenario) {
+fn spawn_clients(
+    table: &Table,
+    process: &Process,
+    notes: &Arc<Mutex<Notes>>,
+    fates: &Fates,
+    scenario: Scenario,
+) {
     if notes.lock().unwrap().is_over {
         return;
     }
     for name in ["first client", "second client"] {
-        let (table, notes, random) = (table.clone(), notes.clone(), process.random(name));
+        let (table, notes, fates, random) =
+            (table.clone(), notes.clone(), fates.clone(), process.random(name));
         let pause_max = if scenario.ground == Ground::Model { scenario.beat() } else { scenario.beat() * 2 };
-        tokio::spawn(Client { table, process: process.clone(), notes, random, pause_max }.run());
+        tokio::spawn(Client { table, process: process.clone(), notes, fates, random, pause_max }.run());
     }
 }
 
 /// Moves a replica of the key's partition to the one host that has none.
-async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) {
+async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option<()> {
     let map = partitions.map();
-    let Some((group, placement)) = map.group_of(key).and_then(|group| Some((group, map.placement(group)?)))
-    else {
-        return;
+    let group = map.group_of(key)?;
+    let members = map.placement(group)?.hosts();
+    let to = map.hosts().find(|host| !members.contains(host))?;
+    partitions.move_replica(group, members[usize::from(key[0]) % members.len()], to).await.ok()
+}
+
+/// Kills the leader of a transaction's home, just after a `Prepare` or the decision has left. Returns whether there was one.
+fn kill_a_home(sim: &mut Simulation<App>, pranks: &Mutex<Pranks>, random: &mut Random) -> bool {
+    pranks.lock().unwrap().last_home = None;
+    sim.run_until(Duration::from_millis(500), |_| pranks.lock().unwrap().last_home.is_some());
+    let Some(home) = pranks.lock().unwrap().last_home.take() else { return false };
+    sim.run_for(Duration::from_micros(random.below(5_000)));
+    let leads = |host: &NodeId| {
+        sim.app(*host).is_some_and(|app| app.partitions().led().iter().any(|span| span.contains(&home)))
     };
-    let (members, mut hosts) = (placement.hosts(), map.hosts());
-    if let Some(to) = hosts.find(|host| !members.contains(host)) {
-        let _ = partitions.move_replica(group, members[usize::from(key[0]) % members.len()], to).await;
+    let Some(leader) = sim.nodes().into_iter().find(leads) else { return false };
+    sim.kill(leader);
+    sim.start(leader);
+    true
+}
+
+/// Now and then sets a clock beyond the bound that it goes on stating, by up to two seconds. Returns whether it did.
+fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
+    let lies = random.one_in(3);
+    if lies {
+        let error_ms =
+            (BOUND.as_millis() as u64 + 1 + (random.below(2_000) >> random.below(6))).cast_signed();
+        sim.set_wall(
+            random.between(1, HOSTS),
+            if random.one_in(2) { error_ms } else { -error_ms },
+            Some(BOUND),
+        );
     }
+    lies
 }
 
 /// One whole run.
-pub(super) fn simulate(scenario: Scenario) -> Result<usize, Breach> {
+pub(super) fn simulate(scenario: Scenario) -> Result<Report, Breach> {
     let mut world = World::new(scenario);
     world.start_clients(8);
-    world.storm(30);
-    world.verdict()
+    let report = world.storm(30);
+    let pranks = world.pranks().played.clone();
+    Ok(Report { commits: world.verdict()?, pranks, ..report })
 }
