@@ -47,6 +47,8 @@ impl Published {
 
 /// The published status lags behind the log by up to this. Changes of role, and agreements of the members, are published at once.
 const SHOWN_EVERY: Duration = Duration::from_millis(5);
+/// The same on a busy host, whose groups may each have only a few writes in this time.
+const SHOWN_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 /// What changes without an entry, such as the progress of peers and why they are unreachable, is looked at again at the first event after
 /// so long. A leader's own heartbeats are such events; no task is woken for it.
 const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
@@ -123,8 +125,8 @@ impl StatusPublisher {
         self.status.send_replace(status_of(replica, transport.peers()));
         self.shown = Some(shown);
         self.stale = false;
-        self.next = now + if replica.is_economising() { LOOKED_AT_EVERY } else { SHOWN_EVERY };
-        self.look = now + LOOKED_AT_EVERY;
+        self.next = now + if replica.is_economising() { SHOWN_EVERY_IF_BUSY } else { SHOWN_EVERY };
+        self.look = self.next.max(now + LOOKED_AT_EVERY);
     }
 
     /// The node stops: publishes its last status.

@@ -42,7 +42,7 @@ pub(super) struct Task {
     /// The groups that are yet to be woken for a notice, and when the next ones are.
     sleepers: VecDeque<GroupId>,
     wake_at: Time,
-    /// The last turn has left the outboxes to fill.
+    /// The last turn has left the outboxes and the log's queue to fill.
     has_waited: bool,
     has_stopped_all: bool,
     /// Frames with a body since the last pulse.
@@ -113,8 +113,12 @@ impl Task {
         if exchange.stopped.get().is_some() {
             self.stop_all();
         }
-        // Groups that were woken together send together, if this task lets them run first.
-        let (is_blocked, waits) = self.flush(!self.has_waited && exchange.counts.awake() > 1);
+        // Groups that were woken together send and write together, if this task lets them run first.
+        let (is_blocked, waits) = if !self.has_waited && exchange.counts.is_busy.load(Ordering::Relaxed) {
+            (false, true)
+        } else {
+            self.flush(!self.has_waited && exchange.counts.awake() > 1)
+        };
         self.has_waited = waits;
         if !waits {
             self.drive_storage(cx);

@@ -14,6 +14,8 @@ use crate::replica::requests::forwarding::timekeeper::Timekeeper;
 
 /// Heartbeats between two questions to the voters what their clocks show.
 const ASKED_EVERY: u32 = 20;
+/// A busy host corrects the log time of each group in larger steps.
+const CORRECTED_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 /// Ended sessions are dropped only when an entry is written. Without clients' writes the leader writes one after so many milliseconds,
 /// then after twice as many, and so on: no session is held for more than twice the time it may be idle.
 const HELD_MS: u64 = 60_000;
@@ -77,7 +79,9 @@ impl Clocks {
         (patience, may_have_sessions): (Duration, bool),
         cx: &mut Context,
     ) -> bool {
-        self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
+        if !(cx.thrift.is_on && self.keeper.is_corrected_since(cx.now - CORRECTED_EVERY_IF_BUSY)) {
+            self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
+        }
         if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {
             return false;
         }

@@ -150,6 +150,11 @@ impl Timekeeper {
         }
     }
 
+    /// Whether it has all its reports taken into account, and was corrected since then.
+    pub(crate) fn is_corrected_since(&self, then: Time) -> bool {
+        self.log.is_some() && !self.has_news && self.corrected > then
+    }
+
     #[cold]
     fn correct(&mut self, (now, wall): (Time, LogTime), members: &Membership, patience: Duration) {
         let passed = now.since(self.corrected);
