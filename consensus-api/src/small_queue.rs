@@ -121,7 +121,7 @@ impl<T: fmt::Debug> fmt::Debug for SmallQueue<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::hash::{BuildHasher, RandomState};
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
     use super::*;
     use crate::Prng;
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn it_does_what_a_deque_does() {
         let (mut queue, mut model, mut prng, hasher) =
-            (SmallQueue::new(), VecDeque::new(), Prng(1), RandomState::new());
+            (SmallQueue::new(), VecDeque::new(), Prng(1), BuildHasherDefault::<DefaultHasher>::default());
         for item in 0..20_000_u64 {
             let few = prng.roll() % 3;
             match prng.roll() % 8 {
