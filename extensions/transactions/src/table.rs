@@ -105,7 +105,7 @@ impl Table {
         T: Payload,
         E: From<Error>,
     {
-        check_key(&name.home)?;
+        self.admit(name).await?;
         self.run(Some(name), work).await?
     }
 
@@ -121,7 +121,7 @@ impl Table {
     /// # Errors
     /// [`Error::OutcomeUnknown`] if its home does not answer, [`Error::Forgotten`] if the name is too old.
     pub async fn outcome<T: Payload>(&self, name: &TransactionName) -> Result<Option<T>, Error> {
-        check_key(&name.home)?;
+        self.admit(name).await?;
         self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(result_of).transpose()
     }
 
@@ -152,6 +152,12 @@ impl Table {
     /// that moment sees them.
     pub fn now(&self) -> HybridTime {
         self.coordinator.now()
+    }
+
+    /// Checks a name that may come from a client. Its home takes its time in, so with the clock-bound wait that time has to come first.
+    async fn admit(&self, name: &TransactionName) -> Result<(), Error> {
+        check_key(&name.home)?;
+        self.coordinator.wait_for(name.born, self.coordinator.deadline()).await
     }
 
     /// The closure is cloned for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.

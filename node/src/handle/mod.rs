@@ -279,7 +279,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.upgrade.borrow().clone()
     }
 
-    /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds.
+    /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds. On a
+    /// host with many busy groups, positions and members may be half a second old.
     pub fn status(&self) -> Status {
         self.shared.status.borrow().clone()
     }

@@ -17,6 +17,8 @@ use crate::protocol::{Access, Commit, HeldKey, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::time::HybridTime;
 
+type ByGroup = BTreeMap<GroupId, Vec<Access>>;
+
 /// Why an attempt has not committed.
 enum Setback {
     /// This lock was in the way.
@@ -77,11 +79,7 @@ impl Coordinator {
     }
 
     /// The accesses in the home's partition, and those in each other one.
-    fn divide(
-        &self,
-        accesses: Vec<Access>,
-        home: &Bytes,
-    ) -> Result<(Vec<Access>, BTreeMap<GroupId, Vec<Access>>), Error> {
+    fn divide(&self, accesses: Vec<Access>, home: &Bytes) -> Result<(Vec<Access>, ByGroup), Error> {
         if accesses.iter().all(|access| access.key == home) {
             return Ok((accesses, BTreeMap::new()));
         }

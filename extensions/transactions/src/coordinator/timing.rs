@@ -197,8 +197,8 @@ impl Coordinator {
         within(&*self.clock, deadline, clock.wait_past(moment)).await.is_some()
     }
 
-    /// With the clock-bound wait, waits until the moment may have come. If it were closed earlier, all commits would wait for it.
-    pub(super) async fn wait_for(&self, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+    /// With the clock-bound wait, waits until the moment may have come. If a partition took it in earlier, all commits would wait for it.
+    pub(crate) async fn wait_for(&self, moment: HybridTime, deadline: Time) -> Result<(), Error> {
         if mutated("timing/future-closed") {
             return Ok(());
         }

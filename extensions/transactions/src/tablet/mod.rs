@@ -119,7 +119,7 @@ impl Tablet {
     }
 
     /// Whether the home may decide about the attempt. A name from the future gets no record: making room for others would one day
-    /// forget it, and with it refuse all names before it.
+    /// forget it, and with it refuse all names before it. That refusal is final only because the router carries a command out at most once.
     fn admit(&mut self, attempt: &Attempt, limits: Limits) -> Result<(), Reply> {
         self.undecided(attempt)?;
         self.observe(attempt.name.born, limits)

@@ -32,7 +32,7 @@ const ON_THE_MODEL: [Bug; 19] = [
 ];
 
 /// Bugs that chance seldom shows.
-const IN_STORIES: [(&str, fn()); 18] = [
+const IN_STORIES: [(&str, fn()); 19] = [
     ("coordinator/settled-by-the-first", stories::who_is_told_committed_finds_it_in_every_partition),
     ("coordinator/unfinished-commit-missed", stories::who_is_told_committed_finds_it_in_every_partition),
     ("outcomes/floor-stays", stories::a_name_tells_the_outcome_on_any_host_until_it_is_too_old),
@@ -55,6 +55,7 @@ const IN_STORIES: [(&str, fn()); 18] = [
         clocks::transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_with_the_wait,
     ),
     ("timing/future-closed", clocks::with_the_wait_a_reader_of_the_future_waits_and_no_writer_does),
+    ("timing/future-closed", clocks::with_the_wait_a_name_from_the_future_delays_only_its_own_caller),
     ("timing/future-passed-on", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
     ("timing/future-written-to", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
     ("timing/no-witness", clocks::a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_caught_up),

@@ -6,9 +6,10 @@ use consensus_api::LogTime;
 use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, Plan, key, lists};
+use super::history::Lists;
 use super::stories::{SECOND, SPREAD, YEAR_MS, all, append, world};
 use super::world::{BOUND, Ground, HOSTS, Scenario, World};
-use crate::{Error, HybridTime};
+use crate::{Error, HybridTime, TransactionName};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -168,4 +169,18 @@ pub(super) fn with_the_wait_a_reader_of_the_future_waits_and_no_writer_does() {
     let beyond_the_deadline = moment_in(&world, 6 * SECOND);
     let refused = world.on(1, async move |app| app.table.read_at(beyond_the_deadline, [key(0)]).await);
     assert!(matches!(refused, Err(Error::ClockAhead(_))), "{refused:?}");
+}
+
+#[test]
+pub(super) fn with_the_wait_a_name_from_the_future_delays_only_its_own_caller() {
+    let mut world = with_the_wait(Ground::Model);
+    let name =
+        TransactionName { born: moment_in(&world, 3 * SECOND), nonce: 1, home: key(0).to_vec().into() };
+    let asked = name.clone();
+    world.sim.spawn(1, async move |app, _| app.table.outcome::<Lists>(&asked).await);
+    world.sim.spawn(2, move |app, _| Plan::appending(9, &[0]).run(app.table, Some(name)));
+    world.sim.run_for(SECOND / 2);
+    let began = world.sim.now();
+    append(&mut world, 3, 1, &[0]).unwrap();
+    assert!(world.sim.now() < began + SECOND, "the commit has waited for the name's time");
 }
