@@ -121,15 +121,32 @@ impl<T: fmt::Debug> fmt::Debug for SmallQueue<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
     use super::*;
     use crate::Prng;
 
+    /// Keeps all that it is given.
+    #[derive(Default)]
+    struct Tape(Vec<u8>);
+
+    impl Hasher for Tape {
+        fn write(&mut self, bytes: &[u8]) {
+            self.0.extend_from_slice(bytes);
+        }
+
+        fn finish(&self) -> u64 {
+            self.0.len() as u64
+        }
+    }
+
+    fn hashed(value: &impl Hash) -> Vec<u8> {
+        let mut tape = Tape::default();
+        value.hash(&mut tape);
+        tape.0
+    }
+
     #[test]
     fn it_does_what_a_deque_does() {
-        let (mut queue, mut model, mut prng, hasher) =
-            (SmallQueue::new(), VecDeque::new(), Prng(1), BuildHasherDefault::<DefaultHasher>::default());
+        let (mut queue, mut model, mut prng) = (SmallQueue::new(), VecDeque::new(), Prng(1));
         for item in 0..20_000_u64 {
             let few = prng.roll() % 3;
             match prng.roll() % 8 {
@@ -144,7 +161,7 @@ mod tests {
             assert_eq!((queue.len(), queue.is_empty()), (model.len(), model.is_empty()));
             assert_eq!((queue.front(), queue.back()), (model.front(), model.back()));
             assert_eq!(queue.back_mut(), model.back_mut());
-            assert_eq!(hasher.hash_one(&queue), hasher.hash_one(&model));
+            assert_eq!(hashed(&queue), hashed(&model));
         }
     }
 }
