@@ -29,15 +29,24 @@ impl MultiPaxos {
         }
     }
 
-    fn send_accepts(&mut self, effects: &mut Effects<Message>) {
+    /// Sends a leader's proposals as far as windows allow.
+    #[inline]
+    pub(super) fn send_accepts(&mut self, effects: &mut Effects<Message>) {
+        let State::Proposing(leading) = &self.state else { return };
+        if leading.peers.iter().any(|peer| peer.lacks_proposals(self.log.last())) {
+            self.send_unsent(effects);
+        }
+    }
+
+    fn send_unsent(&mut self, effects: &mut Effects<Message>) {
         let Self { state: State::Proposing(leading), log, limits, .. } = self else { return };
         let info = leading.info(self.commit, self.acceptor.sizes());
         let end = self.commit.plus(self.window);
         let Leadership { ballot, peers, noops, .. } = &mut **leading;
-        for peer in peers.iter_mut().filter(|peer| peer.next <= log.last()) {
+        for peer in peers.iter_mut().filter(|peer| peer.lacks_proposals(log.last())) {
             let supply = self.supplies.of(peer.id);
-            while peer.may_send(limits)
-                && supply.filling.is_none()
+            while supply.filling.is_none()
+                && peer.may_send(limits)
                 && let Some((first, last)) = peer.due(log, *ballot).filter(|(first, _)| *first <= end)
             {
                 let last = last.min(end);
@@ -53,7 +62,7 @@ impl MultiPaxos {
                     // The receiver makes entries of them, so the window counts them as entries.
                     peer.sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
                 } else {
-                    supply.filling = Some(Purpose::Proposed);
+                    (supply.filling, peer.filling) = (Some(Purpose::Proposed), true);
                     let message = Message { ballot: *ballot, body: Body::Accept(info) };
                     let range = EntryRange { first, last: cut, bytes_max: limits.frame_bytes_max };
                     effects.send_entries(peer.id, message, range);
@@ -63,14 +72,14 @@ impl MultiPaxos {
         }
     }
 
-    /// Sends the chosen prefix to the peers that did not get it with proposals.
+    /// Sends the chosen prefix to the peers that get it with no proposals.
     pub(super) fn send_commit(&mut self, effects: &mut Effects<Message>) {
         if !self.has_promises() {
             return;
         }
         let State::Proposing(leading) = &mut self.state else { return };
         let info = leading.info(self.commit, self.acceptor.sizes());
-        for peer in leading.peers.iter_mut().filter(|peer| peer.commit_sent < info.commit) {
+        for peer in leading.peers.iter_mut().filter(|peer| peer.lacks_news(info.commit)) {
             peer.commit_sent = info.commit;
             let message = Message { ballot: leading.ballot, body: Body::Commit(info) };
             effects.send(peer.id, After::Now, message);

@@ -187,7 +187,7 @@ impl MultiPaxos {
         if leading.membership.is_some() {
             self.place_membership(effects);
         }
-        let is_voter = self.configurations.newest().is_voter(self.node);
+        let is_voter = self.configurations.keeps_vote();
         if !self.change.is_under_way() && is_voter {
             return; // nearly always
         }

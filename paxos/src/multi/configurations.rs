@@ -19,11 +19,15 @@ pub(super) struct Configurations {
     earlier: Option<Box<Membership>>,
     /// The newest membership; with the outgoing voters, as the log has it, while there is an earlier one.
     in_force: Membership,
+    /// Whether this member is a voter of the one in force. Every step asks that.
+    has_vote: bool,
+    /// Whether it is a voter of the newest.
+    keeps_vote: bool,
 }
 
 impl Configurations {
-    /// The memberships in use. `chosen` is the newest chosen one, as the log has it.
-    pub(super) fn new(chosen: Membership, commit: Index) -> Result<Self, MembershipError> {
+    /// The memberships in use at `node`. `chosen` is the newest chosen one, as the log has it.
+    pub(super) fn new(node: NodeId, chosen: Membership, commit: Index) -> Result<Self, MembershipError> {
         let effective_from = chosen.effective_from().unwrap_or_default();
         let newest = match chosen.effective_from() {
             Some(_) => chosen.clone().without_outgoing(),
@@ -32,7 +36,8 @@ impl Configurations {
         let membership = Membership::of_voters(chosen.outgoing().iter().copied())?;
         let earlier = (effective_from > commit).then(|| Box::new(membership));
         let in_force = if earlier.is_some() { chosen } else { newest.clone() };
-        Ok(Self { newest, effective_from, earlier, in_force })
+        let (has_vote, keeps_vote) = (in_force.is_voter(node), newest.is_voter(node));
+        Ok(Self { newest, effective_from, earlier, in_force, has_vote, keeps_vote })
     }
 
     /// The newest membership, without the outgoing voters.
@@ -72,6 +77,7 @@ impl Configurations {
         let is_over = self.earlier.is_some() && self.effective_from <= commit;
         if is_over {
             (self.earlier, self.in_force) = (None, self.newest.clone());
+            self.has_vote = self.keeps_vote;
         }
         is_over
     }
@@ -79,6 +85,16 @@ impl Configurations {
     /// The memberships that decide about open slots.
     pub(super) fn in_use(&self) -> impl Iterator<Item = &Membership> {
         self.earlier.as_deref().into_iter().chain([&self.newest])
+    }
+
+    /// Whether this member has a vote about any open slot.
+    pub(super) const fn has_vote(&self) -> bool {
+        self.has_vote
+    }
+
+    /// Whether this member is a voter of the newest membership.
+    pub(super) const fn keeps_vote(&self) -> bool {
+        self.keeps_vote
     }
 
     /// Whether `node` has a vote about any open slot.

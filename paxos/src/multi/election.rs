@@ -29,7 +29,7 @@ impl MultiPaxos {
             self.timers.draw_election();
         }
         self.learner.asked = false; // the member asked may be gone
-        if !self.configurations.is_voter(self.node) {
+        if !self.configurations.has_vote() {
             return self.exchange_commits(effects);
         }
         // With a disk that hangs no promise could become durable, and no value after it.
@@ -214,6 +214,7 @@ impl MultiPaxos {
             leading.reads.refuse_all(effects);
             self.change.stop_leading(false, effects);
             self.handover.stop_leading();
+            self.is_steady = false;
             self.timers.draw_election();
         }
     }

@@ -168,17 +168,19 @@ impl MultiPaxos {
         if !is_well_formed(entries) || entries.iter().any(|entry| entry.generation != ballot) {
             return; // read from the leader's log before it proposed in these slots: counts as lost
         }
+        let commit = self.commit;
         for entry in &mut *entries {
-            if entry.index > self.commit && self.log.ballot_at(entry.index) != Some(ballot) {
+            if entry.index > commit && !self.holds_at(entry, ballot) {
                 let body = std::mem::take(&mut entry.body);
                 self.log.put(self.timers.now, Entry { body, ..*entry }, effects);
             }
         }
-        // Only entries of this message are acknowledged, and only those that the log holds at this very ballot.
-        let commit = self.commit;
+        // Only entries of this message are acknowledged, and only those that the log holds at this very ballot, as all above the
+        // chosen prefix do now.
+        let holds = |entry: &Entry| entry.index > commit || self.holds_at(entry, ballot);
         let mut acknowledged = false;
-        for held in entries.chunk_by(|a, b| self.holds_at(a, ballot) == self.holds_at(b, ballot)) {
-            if self.holds_at(&held[0], ballot) {
+        for held in entries.chunk_by(|a, b| holds(a) == holds(b)) {
+            if holds(&held[0]) {
                 let (first, last) = (held[0].index, held[held.len() - 1].index);
                 let body = Body::Accepted { first, last, commit, round };
                 let mut after = After::Durable(effects.newest_write());

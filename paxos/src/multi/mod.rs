@@ -19,6 +19,7 @@ mod rest;
 mod slots;
 mod snapshot;
 mod start;
+mod steady;
 mod supply;
 mod transfer;
 mod watermark;
@@ -39,6 +40,7 @@ use self::configurations::Configurations;
 use self::election::PreElection;
 use self::following::Following;
 use self::proposer::Leadership;
+use self::steady::Impact;
 use self::watermark::Watermark;
 use crate::acceptor::Acceptor;
 use crate::chosen::{Learner, Supplies};
@@ -75,6 +77,8 @@ pub struct MultiPaxos {
     watermark: Watermark,
 
     state: State,
+    /// Whether this member is known to [have only proposals](Self::has_only_proposals) to work on.
+    is_steady: bool,
     /// The change of membership that this leader carries out.
     change: MembershipChange,
     handover: Handover,
@@ -112,6 +116,8 @@ impl Engine for MultiPaxos {
 
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
         self.timers.now = self.timers.now.max(now);
+        let impact = Impact::of(&event, self.commit);
+        self.is_steady &= impact != Impact::Any;
         match event {
             Event::Message { from, message, entries } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
@@ -139,11 +145,12 @@ impl Engine for MultiPaxos {
             }
             Event::Sent(sent) => {
                 sent.iter().for_each(|sent| self.on_sent(sent));
-                if sent.iter().all(|sent| sent.last == self.log.last()) && !self.supplies.are_wanted() {
+                let has_sent_all = sent.iter().all(|sent| sent.last == self.log.last());
+                if has_sent_all && (self.is_steady || !self.supplies.are_wanted()) {
                     return; // no more is to be sent
                 }
             }
-            Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests it again, if it is still needed
+            Event::Loaded { to } => self.on_loaded(to),
             Event::Unreachable(peer) => self.on_unreachable(peer),
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
@@ -157,12 +164,11 @@ impl Engine for MultiPaxos {
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
         }
-        if matches!(self.state, State::Proposing(_)) {
-            self.propose_what_is_left(effects);
-            self.advance_chosen(effects);
-            self.drive_change(effects);
-            self.drive_transfer(effects);
-            self.send_what_is_due(effects);
+        if self.is_steady {
+            while impact == Impact::Vote && self.advance_chosen(effects) {}
+            self.send_accepts(effects);
+        } else if matches!(self.state, State::Proposing(_)) {
+            self.end_proposers_step(effects);
         } else {
             self.supply_what_is_wanted(effects);
         }
@@ -173,7 +179,7 @@ impl Engine for MultiPaxos {
     fn deadline(&self) -> Time {
         match &self.state {
             State::Proposing(leading) => leading.heartbeat.0.min(self.handover.deadline()),
-            _ if self.configurations.is_voter(self.node) || self.knows_others() => self.timers.election_due(),
+            _ if self.configurations.has_vote() || self.knows_others() => self.timers.election_due(),
             _ => Time::MAX,
         }
     }
@@ -196,7 +202,7 @@ impl Engine for MultiPaxos {
 
     fn has_news(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
-        leading.peers.iter().any(|peer| peer.commit_sent < self.commit) && self.has_promises()
+        leading.peers.iter().any(|peer| peer.lacks_news(self.commit)) && self.has_promises()
     }
 
     #[inline]
@@ -205,8 +211,7 @@ impl Engine for MultiPaxos {
             State::Proposing(leading) if leading.barrier().is_some() => (Role::Leader, Some(self.node)),
             State::Proposing(_) | State::PreElection(_) => (Role::Candidate, None),
             State::Following(following) => {
-                let votes = self.configurations.is_voter(self.node);
-                let role = if votes { Role::Follower } else { Role::Learner };
+                let role = if self.configurations.has_vote() { Role::Follower } else { Role::Learner };
                 (role, following.serving().then_some(self.acceptor.promised().node))
             }
         };

@@ -21,6 +21,8 @@ pub(super) struct Peer {
     pub(super) acked: Slots,
     /// The next slot to send.
     pub(super) next: Index,
+    /// Proposals were requested for it, and it is not yet known whether they were sent.
+    pub(super) filling: bool,
     /// What is on its way.
     pub(super) window: Window,
     /// Entries were on their way when the last heartbeat was sent, and nothing has been acknowledged since.
@@ -63,6 +65,7 @@ impl Peer {
             store,
             acked: Slots::default(),
             next,
+            filling: false,
             window: Window::default(),
             stalled: false,
             paused: false,
@@ -91,6 +94,16 @@ impl Peer {
     /// compacted them, and would never acknowledge them.
     pub(super) fn due(&self, log: &TrackedLog, ballot: Generation) -> Option<(Index, Index)> {
         log.of_ballot(self.next.max(self.commit.next()).max(log.compacted().next()), ballot)
+    }
+
+    /// Whether it does not know this chosen prefix, and no proposals are about to carry it.
+    pub(super) fn lacks_news(&self, commit: Index) -> bool {
+        self.commit_sent < commit && !self.filling
+    }
+
+    /// Whether proposals up to `last` have yet to be requested for it.
+    pub(super) fn lacks_proposals(&self, last: Index) -> bool {
+        self.next <= last && !self.filling
     }
 
     /// Entries were sent.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
+use super::proposer::Leadership;
 use super::{Body, Message, MultiPaxos, State};
 use crate::log::is_well_formed;
 use crate::quorum::Phase;
@@ -230,11 +231,15 @@ impl MultiPaxos {
     #[inline]
     pub(super) fn propose_what_is_left(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
-        let is_free =
-            leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto;
+        let is_free = self.is_next_slot_free(leading);
         if !is_free || !leading.queue.is_empty() || self.configurations.takes_effect_at().is_some() {
             self.fill_open_slots(effects);
         }
+    }
+
+    /// Whether nothing is chosen in the next slot, and nothing was left there.
+    pub(super) fn is_next_slot_free(&self, leading: &Leadership) -> bool {
+        leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto
     }
 
     /// Proposes again, in order, what earlier ballots left in the open slots, as far as a quorum's reports and the

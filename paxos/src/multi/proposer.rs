@@ -186,32 +186,32 @@ impl MultiPaxos {
     }
 
     /// A value is chosen once a quorum has accepted it, all at this ballot. Slots are chosen in any order, but only the chosen prefix is
-    /// announced.
-    pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) {
-        loop {
-            let (node, commit, quorums) = (self.node, self.commit, self.quorums);
-            let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else { return };
-            let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
-            let members = configurations.at(commit.next());
-            if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
-                break; // after most steps, and cheaper to find out than how far a quorum has come
-            }
-            let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
-            let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { break };
-            let chosen = chosen.min(configurations.last_alike(commit.next())); // others decide about the rest
-            self.commit_upto(chosen, effects);
+    /// announced. Returns whether it has grown: then the next slots may have a quorum of other voters.
+    pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
+        let (node, commit, quorums) = (self.node, self.commit, self.quorums);
+        let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else {
+            return false;
+        };
+        let members = configurations.at(commit.next());
+        if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
+            return false; // after most steps, and cheaper to find out than how far a quorum has come
         }
-        self.answer_reads(effects);
+        let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
+        let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
+        let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { return false };
+        let chosen = chosen.min(configurations.last_alike(commit.next()));
+        self.commit_upto(chosen, effects);
+        true
     }
 
     /// Takes note of an answer to this proposer.
+    #[inline]
     pub(super) fn hear_peer(&mut self, from: NodeId, ballot: Generation, round: ReadRound, commit: Index) {
-        if !self.leads(ballot) {
-            return;
-        }
-        let State::Proposing(leading) = &self.state else { return };
+        let State::Proposing(leading) = &mut self.state else { return };
         let (now, newest) = (self.timers.now, leading.reads.newest());
-        if let Some(peer) = self.peer_mut(from) {
+        if leading.ballot == ballot
+            && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == from)
+        {
             (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
             peer.round = peer.round.max(round.min(newest));
             peer.knows(commit);

@@ -32,8 +32,12 @@ impl Slots {
 
     /// The last of the slots that follow `after` without a gap; `after` itself if the next one is not there.
     pub(super) fn reach(&self, after: Index) -> Index {
-        let at = self.ranges.partition_point(|(_, end)| *end <= after);
-        self.ranges.get(at).filter(|(start, _)| *start <= after.next()).map_or(after, |(_, end)| *end)
+        let range = match &self.ranges[..] {
+            [] => return after,
+            [only] => Some(only).filter(|(_, end)| *end > after),
+            ranges => ranges.get(ranges.partition_point(|(_, end)| *end <= after)),
+        };
+        range.filter(|(start, _)| *start <= after.next()).map_or(after, |(_, end)| *end)
     }
 
     pub(super) const fn is_empty(&self) -> bool {

@@ -2,8 +2,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange, Setup,
-    StartError, TrackedLog,
+    Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId,
+    Setup, StartError, TrackedLog,
 };
 
 use super::configurations::Configurations;
@@ -33,7 +33,7 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
     let commit = chosen_in(outline);
     let log = TrackedLog::recover(outline.clone(), commit);
     let configurations =
-        configurations_of(&log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
+        configurations_of(node, &log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     for membership in configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
         quorums.check(membership)?; // a node that waits to be added knows no voters
     }
@@ -53,6 +53,7 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
         given_up: Generation::ZERO,
         watermark: Watermark::new(commit),
         state: State::Following(Following::default()),
+        is_steady: false,
         change: MembershipChange::default(),
         handover: Handover::default(),
         supplies: Supplies::default(),
@@ -70,18 +71,19 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
 }
 
 fn configurations_of(
+    node: NodeId,
     log: &TrackedLog,
     commit: Index,
     initial_members: &Membership,
 ) -> Result<Configurations, String> {
     let chosen = log.membership_as_of(commit, initial_members)?;
-    Configurations::new(chosen, commit).map_err(|error| error.to_string())
+    Configurations::new(node, chosen, commit).map_err(|error| error.to_string())
 }
 
 impl MultiPaxos {
     /// Updates the members in use, after a membership was chosen or came with a snapshot.
     pub(super) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
-        let found = configurations_of(&self.log, self.commit, &self.initial_members);
+        let found = configurations_of(self.node, &self.log, self.commit, &self.initial_members);
         let sound = found.and_then(|configurations| {
             self.quorums.check(configurations.newest()).map_err(|error| error.to_string())?;
             Ok(configurations)

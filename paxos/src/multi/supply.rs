@@ -1,7 +1,7 @@
 //! Entries that other members wait for: phase 1 reports, and chosen entries. A leader's proposals have windows of their
 //! own.
 
-use consensus_api::{Effects, EntryRange, Generation, Index, Sent};
+use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 
 use super::{Body, Message, MultiPaxos};
 use crate::chosen::{Purpose, Supply};
@@ -12,7 +12,16 @@ impl MultiPaxos {
         if self.supplies.sent(sent.to) == Some(Purpose::Proposed)
             && let Some(peer) = self.peer_mut(sent.to)
         {
+            peer.filling = false;
             peer.sent(sent.first, sent.last, sent.bytes);
+        }
+    }
+
+    /// Requested entries were not sent: the end of this step requests them again, if they are still needed.
+    pub(super) fn on_loaded(&mut self, to: NodeId) {
+        self.supplies.of(to).filling = None;
+        if let Some(peer) = self.peer_mut(to) {
+            peer.filling = false;
         }
     }
 

@@ -50,7 +50,7 @@ impl MultiPaxos {
     pub(super) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self { handover, configurations, state: State::Proposing(leading), .. } = self else { return };
         if handover.has_failed(self.timers.now, |target| configurations.newest().is_voter(target), effects) {
-            if !configurations.is_voter(self.node) {
+            if !configurations.has_vote() {
                 self.step_down(effects);
             }
             return;
@@ -67,7 +67,7 @@ impl MultiPaxos {
         let obeys = matches!(&self.state, State::Following(following) if following.heard);
         let is_theirs = ballot.node == from && ballot == self.acceptor.promised();
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        if obeys && is_theirs && self.configurations.is_voter(self.node) && !is_disk_hung {
+        if obeys && is_theirs && self.configurations.has_vote() && !is_disk_hung {
             self.begin_ballot(ballot, effects);
         }
     }
