@@ -92,6 +92,11 @@ pub trait File: Send + Sync + 'static {
     /// Writes all of `bytes` at `offset`, extending the file if need be. Durable after [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Like [`write_at`](Self::write_at), for zeros that small writes will replace.
+    fn fill_at(&self, zeros: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(zeros, offset)
+    }
+
     /// Truncates the file, or extends it with zeros.
     fn set_size(&self, bytes: u64) -> io::Result<()>;
 
@@ -298,6 +303,9 @@ impl Drop for Locked {
     }
 }
 
+/// Linux caches what one call has written as one unit, a folio, and visits all of its blocks whenever one of them is written or synced.
+const FOLIO_BYTES: usize = 16 << 10;
+
 impl File for fs::File {
     fn size(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
@@ -309,6 +317,14 @@ impl File for fs::File {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(bytes, offset)
+    }
+
+    fn fill_at(&self, zeros: &[u8], offset: u64) -> io::Result<()> {
+        let offsets = (offset..).step_by(FOLIO_BYTES);
+        zeros
+            .chunks(FOLIO_BYTES)
+            .zip(offsets)
+            .try_for_each(|(zeros, offset)| self.write_all_at(zeros, offset))
     }
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {

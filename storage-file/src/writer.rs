@@ -225,7 +225,7 @@ impl Writer {
         let mut filled = self.capacity;
         while filled < capacity {
             let bytes = (zeros.len() as u64).min(capacity - filled);
-            match file.write_at(&zeros[..bytes as usize], filled) {
+            match file.fill_at(&zeros[..bytes as usize], filled) {
                 Err(error) if is_full(&error) => {
                     // No data was written yet. If this fails, the file is only longer than necessary.
                     drop(file.set_size(self.capacity));

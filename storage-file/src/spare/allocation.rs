@@ -94,7 +94,7 @@ impl Allocation {
         while let missing @ 1.. = wanted_bytes().min(self.bytes).saturating_sub(self.filled) {
             let piece = missing.min(PIECE_BYTES_MAX);
             attempt(folder, self.seq, || {
-                self.file.write_at(&ZEROS[..piece as usize], self.filled)?;
+                self.file.fill_at(&ZEROS[..piece as usize], self.filled)?;
                 self.file.sync()
             })?;
             self.filled += piece;
