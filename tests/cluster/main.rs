@@ -116,6 +116,7 @@ tests::on_every_engine! { tests::mount:
         a_quick_state_machine_runs_on_the_task_until_a_command_is_slow,
         a_state_machine_stays_on_its_thread_if_that_is_set,
         a_state_machine_is_on_a_thread_while_it_says_that_it_may_block,
+        from_a_thread_the_clients_of_an_entry_are_answered_together,
         a_snapshot_takes_no_command_along_to_its_thread,
     }
     submission {

@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use quorate::{ApplyContext, ApplyOn, Engine, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
@@ -91,6 +93,24 @@ pub(crate) async fn a_state_machine_is_on_a_thread_while_it_says_that_it_may_blo
         assert_ne!(node.propose(0).await.unwrap().1, here);
     }
     comes_here(&node).await;
+}
+
+/// Unless the state machine may block, for a later command could wait for an earlier one's client; or unless its commands are slow.
+pub(crate) async fn from_a_thread_the_clients_of_an_entry_are_answered_together<E: Engine>() {
+    for (count, last_ms, are_together) in [(0, 0, true), (BLOCKING.start - 1, 0, false), (0, 5, false)] {
+        let node = start::<E>(Sleeper(count), NodeConfig::default());
+        if last_ms > 0 || !are_together {
+            node.propose(last_ms).await.unwrap();
+        }
+        let mut writes: FuturesOrdered<_> =
+            [0, 0, 0, 0, 1500].map(|ms| node.propose(ms)).into_iter().collect();
+        let first = writes.next().await.unwrap().unwrap();
+        // Tasks that are answered together wake in the same turn.
+        let ready = writes.by_ref().ready_chunks(4).next().await.unwrap();
+        assert_eq!(ready.len() == 4, are_together, "{}", E::NAME);
+        let rest = ready.into_iter().chain(writes.collect::<Vec<_>>().await).map(|write| write.unwrap().0);
+        assert!(rest.eq(first.0 + 1..=first.0 + 4), "each has its own answer");
+    }
 }
 
 pub(crate) async fn a_snapshot_takes_no_command_along_to_its_thread<E: Engine>() {

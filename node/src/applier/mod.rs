@@ -1,5 +1,6 @@
 //! [`Applier`]: the state machine, and how far it has applied the log.
 
+mod answers;
 pub(crate) mod block_on;
 pub(crate) mod divergence;
 pub(crate) mod fallback_runtime;

@@ -29,6 +29,8 @@ struct Trial {
     quick: u32,
     /// The commands and reads in them.
     proven: usize,
+    /// How long each command or read of the last piece took.
+    each_ns: u32,
     /// Until then it stays on a thread.
     away_until: Option<Instant>,
 }
@@ -47,6 +49,8 @@ const QUICK: Duration = Duration::from_millis(1);
 const QUICK_EACH: Duration = Duration::from_micros(10);
 /// So many commands at once take long, however quick each is: a thread applies them.
 pub(crate) const COMMANDS_MAX: u32 = 5000;
+/// The first client of an entry waits for the others' commands only if they take no longer.
+const SOON: Duration = Duration::from_millis(5);
 /// After slow work, a state machine stays away so many times as long. So the node's task waits for at most 1 % of the time.
 const AWAY: u32 = 100;
 
@@ -70,7 +74,7 @@ impl Placement {
         let harmless = HARMLESS_MAX.min(heartbeat / 2);
         Self {
             on: ApplyOn::Thread,
-            trial: Some(Trial { harmless, quick: 0, proven: 0, away_until: None }),
+            trial: Some(Trial { harmless, quick: 0, each_ns: 0, proven: 0, away_until: None }),
             answering: Duration::ZERO,
         }
     }
@@ -78,6 +82,13 @@ impl Placement {
     /// Where the next work belongs.
     pub(crate) const fn on(&self) -> ApplyOn {
         self.on
+    }
+
+    /// Whether it is on a thread for now, and so many commands will probably be done soon, judging by the last ones.
+    pub(crate) fn is_away_and_quick(&self, commands: u32) -> bool {
+        let is_quick =
+            |trial: Trial| Duration::from_nanos(u64::from(trial.each_ns) * u64::from(commands)) <= SOON;
+        self.on == ApplyOn::Thread && self.trial.is_some_and(is_quick)
     }
 
     /// The time at which work begins, if it counts.
@@ -113,9 +124,10 @@ impl Placement {
 
     fn took(&mut self, began: Instant, time: Duration, count: usize) {
         let Some(trial) = &mut self.trial else { return };
-        let each = || time / u32::try_from(count.max(1)).unwrap_or(u32::MAX);
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        trial.each_ns = u32::try_from(nanos / count.max(1) as u64).unwrap_or(u32::MAX);
         let is_harmful = time > trial.harmless;
-        if !is_harmful && (time <= QUICK || each() <= QUICK_EACH) {
+        if !is_harmful && (time <= QUICK || Duration::from_nanos(trial.each_ns.into()) <= QUICK_EACH) {
             trial.quick = trial.quick.saturating_add(1);
             trial.proven = trial.proven.saturating_add(count.max(1));
             if trial.proven >= NEEDED as usize && trial.away_until.is_none_or(|until| began >= until) {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::{mem, thread};
 
 use consensus_api::{
-    Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
+    Entry, Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
+use crate::applier::answers::Answers;
 use crate::applier::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::placement::Placement;
@@ -21,6 +22,9 @@ use crate::handle::share::Share;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::panics::caught;
 use crate::replica::ApplyWork;
+
+/// From so many clients of one entry on, a state machine that is away from the node's task answers them together.
+const ANSWERED_TOGETHER_MIN: usize = 4;
 
 /// A piece of work that changes the state.
 pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
@@ -206,13 +210,18 @@ impl<S: StateMachine> Worker<S> {
                 if tickets.as_mut_slice().is_empty() {
                     return self.applier.apply(&entry, drop);
                 }
-                let mut unfinished = None;
+                let are_many = tickets.as_mut_slice().len() >= ANSWERED_TOGETHER_MIN;
+                let mut answers = Answers::new(entry.index, tickets);
+                if are_many
+                    && self.placement.is_away_and_quick(entry.count)
+                    && !self.applier.machine().may_block()
+                {
+                    return self.apply_then_answer(&entry, answers);
+                }
                 self.applier.apply(&entry, |reply| {
-                    if let Some(ticket) = unfinished.take().or_else(|| tickets.next().flatten()) {
-                        let began = self.placement.begin_answer();
-                        unfinished = ProposalTicket::answer(ticket, entry.index, reply);
-                        self.placement.end_answer(began);
-                    }
+                    let began = self.placement.begin_answer();
+                    answers.give(reply);
+                    self.placement.end_answer(began);
                 })
             }
             ApplyWork::Bootstrapped(members) => {
@@ -229,6 +238,19 @@ impl<S: StateMachine> Worker<S> {
                 Ok(())
             }
         }
+    }
+
+    /// Applies a whole entry, and lets a task answer its clients. Each answer from this thread would wake the runtime with a system
+    /// call, and a server would send it in a packet of its own.
+    fn apply_then_answer(&mut self, entry: &Entry, mut answers: Answers<S::Response>) -> Result<(), Failure> {
+        let mut replies = Vec::with_capacity(entry.count as usize);
+        let applied = self.applier.apply(entry, |reply| replies.push(reply));
+        let began = self.placement.begin_answer();
+        // The answer to a client that is gone is dropped there, and may panic.
+        let give = move |reply| drop(caught(|| answers.give(reply)));
+        self.runtime.spawn(async move { replies.into_iter().for_each(give) });
+        self.placement.end_answer(began);
+        applied
     }
 
     /// Takes a snapshot here, and writes it on another thread.
