@@ -123,11 +123,15 @@ impl Raft {
         up_to_date |= mutated("raft/vote-for-a-shorter-log");
         if pre {
             // A grant carries the term of the request, a refusal this member's own, so that the candidate can catch up (etcd#8243,
-            // etcd#8501). Neither changes anything here, not even a timer (hashicorp/raft#609).
+            // etcd#8501). Neither changes term or vote here, nor puts off an election (hashicorp/raft#609).
             let granted = term > self.term && up_to_date;
+            let is_behind = term > self.term && !up_to_date;
             let term = if granted { term } else { self.term };
             let body = Body::Vote { pre, granted };
             effects.send(from, After::Now, Message { term, body });
+            if is_behind && self.is_last_candidate(from) {
+                self.on_election_due(effects);
+            }
             return;
         }
         if term > self.term {
@@ -149,6 +153,17 @@ impl Raft {
             after = After::Now;
         }
         effects.send(from, after, Message { term: self.term, body: Body::Vote { pre, granted } });
+    }
+
+    /// Whether this follower is the only voter besides its silent leader and this candidate. If the candidate's log is behind, no other
+    /// member can win, and this one need not wait for the rest of its timeout.
+    fn is_last_candidate(&self, candidate: NodeId) -> bool {
+        let is_known =
+            |voter: &NodeId| [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter));
+        matches!(self.state, State::Follower { following: true })
+            && self.membership.is_voter(candidate)
+            && !self.membership.is_joint()
+            && self.membership.voters().iter().all(is_known)
     }
 
     /// Whether there is an active leader: its last message came within the shortest election timeout or, on the leader itself, a quorum

@@ -86,7 +86,7 @@ fn two_followers_that_lose_their_leader_at_once_elect_one_of_themselves() {
 /// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a refused vote resets the election timeout.
 #[test]
 fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::led(5); // of three, the voter would not even wait: see below
     cluster.write(1);
     cluster.crash(1);
     let deadline = cluster.engine(2).deadline();
@@ -99,9 +99,26 @@ fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
     cluster.drop_all();
     cluster.complete_writes(2);
     cluster.fire(2);
-    cluster.member_mut(3).now = cluster.member(2).now;
+    (3..=5).for_each(|id| cluster.member_mut(id).now = cluster.member(2).now);
     cluster.settle();
     assert_eq!(cluster.role(2), Role::Leader);
+}
+
+/// Under load the log of one follower is usually behind, and only the other can succeed the leader.
+#[test]
+fn the_only_follower_that_can_win_runs_as_soon_as_the_other_has_asked() {
+    for is_leader_silent in [false, true] {
+        let mut cluster = Cluster::led(3);
+        cluster.write_without(1, 1, &[3]);
+        cluster.crash(1);
+        cluster.drop_all();
+        cluster.fire(3);
+        if is_leader_silent {
+            cluster.member_mut(2).now = Time(cluster.engine(2).deadline().0 - 1);
+        }
+        cluster.settle();
+        assert_eq!(cluster.role(2), if is_leader_silent { Role::Leader } else { Role::Follower });
+    }
 }
 
 /// redpanda#30817: a follower that refuses entries has a leader all the same.
