@@ -66,6 +66,11 @@ fn runtime() -> Result<Runtime, String> {
 
 /// Runs each member on a thread of its own, until all have ended or one has failed.
 fn run_all(members: Vec<Settings>) -> Result<(), String> {
+    let members = match <[_; 1]>::try_from(members) {
+        // For other threads than the main one, glibc extends the heap with a system call for each page.
+        Ok([only]) => return runtime()?.block_on(run::run(only)),
+        Err(several) => several,
+    };
     let (sender, ended) = mpsc::channel();
     for settings in members {
         let sender = sender.clone();
