@@ -66,7 +66,7 @@ pub enum Event<'a, M> {
     Applied(Index),
     /// Entries requested with [`Effects::send_entries`] were sent, to some of these peers or to all. Comes before any other event.
     Sent(&'a [Sent]),
-    /// Entries to send were on disk only, and are now in memory: request them again. Nothing was sent.
+    /// Entries to send were on disk only, or have waited for more to come: request them again. Nothing was sent.
     Loaded {
         /// The peer that needs them.
         to: NodeId,

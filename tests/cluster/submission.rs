@@ -1,11 +1,14 @@
 //! When writes become an entry, and in which order that goes to the followers and to the leader's own log.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use quorate::{
-    ApplyContext, Batch, Engine, FileLog, Frame, LocalNetwork, Node, StateMachine, snapshot_with_serde,
+    ApplyContext, ApplyOn, Batch, Engine, FileLog, Frame, LocalNetwork, MemoryLog, Node, NodeConfig,
+    StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
@@ -55,6 +58,35 @@ pub(crate) async fn entries_are_sent_before_the_thread_of_the_log_is_woken<E: En
     }
     assert_eq!(orders.pop().unwrap(), ["sent", "submitted"]);
     tests::stop(members.map(|(node, _)| node)).await;
+}
+
+pub(crate) async fn quick_writes_take_fewer_frames_unless_thrift_is_turned_off<E: Engine>() {
+    tokio::time::pause(); // however slow the machine is, the writes are quick
+    for thrifty in [true, false] {
+        let (network, frames) = (LocalNetwork::new(), Arc::new(AtomicUsize::new(0)));
+        let nodes = [1, 2, 3].map(|id| {
+            let frames = frames.clone();
+            let count = move |_, frame: &Frame| {
+                frames.fetch_add(usize::from(frame.len() > COMMAND_BYTES), Relaxed);
+            };
+            let node = Node::builder("thrift", id, [1, 2, 3], Sink).storage(MemoryLog::new());
+            let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).thrifty(thrifty);
+            node.transport(Watched(network.transport(id), count))
+                .config(config)
+                .engine::<E>()
+                .start()
+                .unwrap()
+        });
+        let leader = nodes[0].wait_for_leader().await.unwrap();
+        let leader = nodes.iter().find(|node| node.id() == leader).unwrap();
+        tokio::time::sleep(Duration::from_secs(10)).await; // the members agree on a version meanwhile
+        for _ in 0..200 {
+            leader.propose(vec![0; COMMAND_BYTES]).await.unwrap();
+        }
+        let frames = frames.load(Relaxed);
+        assert!(if thrifty { frames < 250 } else { frames == 400 }, "{}: {frames}", E::NAME);
+        tests::stop(nodes).await;
+    }
 }
 
 pub(crate) async fn writes_of_several_turns_share_an_entry<E: Engine>() {

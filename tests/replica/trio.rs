@@ -35,6 +35,8 @@ pub(crate) struct Trio<E: Engine> {
     options: Options,
     /// Commands that were answered.
     answered: BTreeSet<u8>,
+    /// How many reads have had their turn.
+    pub(crate) reads: usize,
     /// Commands that ended without an answer.
     failed: BTreeMap<u8, Error>,
     /// How admin requests ended.
@@ -67,6 +69,7 @@ impl<E: Engine> Trio<E> {
             pieces: Vec::new(),
             options,
             answered: BTreeSet::new(),
+            reads: 0,
             failed: BTreeMap::new(),
             administered: Vec::new(),
             disks: numbered,
@@ -306,6 +309,7 @@ impl<E: Engine> Trio<E> {
             }
         }
         self.failed.extend(out.failed);
+        self.reads += out.reads.len();
         out.frames
     }
 

@@ -48,6 +48,9 @@ options! {
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
         /// Bytes of entries in one frame; a single larger entry still goes, alone.
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
+        /// Whether a leader with many requests sends at once only to the quickest followers that make a quorum, and to the others in
+        /// batches. That saves syncs and system calls; a request waits for the next batch if one of the quickest followers hangs.
+        thrifty: bool = [true] in [any],
         /// Bytes of entries handed to the state machine and not yet applied.
         apply_bytes_max: usize = [16 MiB] in [1 ..],
         /// Bytes of committed entries that the state machine is given before they are durable on this node's own disk. With 0 it is given
@@ -177,6 +180,7 @@ impl From<Options> for NodeConfig {
             inflight_frames_max,
             inflight_bytes_max,
             inflight_frame_bytes_max: frame_bytes_max,
+            thrifty: true,
             apply_bytes_max,
             apply_ahead_bytes_max,
             // The default of the first release. It counts as not set.

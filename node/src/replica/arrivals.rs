@@ -170,6 +170,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn engine_message(&mut self, from: NodeId, message: E::Message, attachment: Attachment) {
+        self.cx.surplus.sender = Some(from);
         if attachment.len() == 0 {
             self.step(Event::Message { from, message, entries: &mut [] });
         } else if let Some(mut entries) = self.decode(from, attachment) {
@@ -178,6 +179,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.buffers.entries = entries;
         }
+        self.cx.surplus.sender = None;
     }
 
     fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {

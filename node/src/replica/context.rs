@@ -16,6 +16,7 @@ use crate::options::Options;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::rest::Activity;
+use crate::replica::surplus::Surplus;
 
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -24,7 +25,10 @@ pub(crate) struct Context {
     pub(crate) activity: Activity,
     /// It is one of many on its host, in a group other than 0.
     pub(crate) is_hosted: bool,
-    pub(crate) thrift: Thrift,
+    pub(crate) economy: Economy,
+    /// Whether a leader may have a surplus of followers.
+    pub(crate) is_thrifty: bool,
+    pub(crate) surplus: Surplus,
     /// What the engine can do.
     pub(crate) can: Capabilities,
     /// This node's clocks when the call began that is being handled: the monotonic one, and the wall clock.
@@ -43,7 +47,7 @@ pub(crate) struct Context {
 
 /// What a replica saves while its host is busy: see [`Replica::economise`](crate::replica::Replica::economise).
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Thrift {
+pub(crate) struct Economy {
     pub(crate) is_on: bool,
     /// The commit index at the last look.
     pub(crate) commit: Index,
@@ -69,13 +73,15 @@ impl Context {
     ) -> Self {
         let (notes, scratch) = (Notes::default(), BytesMut::new());
         let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
-        let (activity, is_hosted, thrift) = (Activity::Awake, false, Thrift::default());
+        let (activity, is_hosted, economy) = (Activity::Awake, false, Economy::default());
         Self {
             identity,
             options,
             activity,
             is_hosted,
-            thrift,
+            economy,
+            is_thrifty: true,
+            surplus: Surplus::default(),
             can,
             now,
             wall,
@@ -98,7 +104,8 @@ impl Context {
 
     /// A follower has sent a request.
     pub(crate) fn serve_follower(&mut self) {
-        self.thrift.is_followed_until = self.now + self.options.request_deadline;
+        self.economy.is_followed_until = self.now + self.options.request_deadline;
+        self.surplus.suspend(self.now);
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -21,6 +21,7 @@ mod recovery;
 pub(crate) mod requests;
 pub(crate) mod rest;
 pub(crate) mod snapshot_transfer;
+mod surplus;
 mod timers;
 mod transferring;
 mod view;
@@ -158,6 +159,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if !self.members.is_bootstrapping() {
             self.advance_as_member(now);
+        }
+        if now >= self.cx.surplus.deadline() {
+            self.send_to_surplus();
         }
         self.tend_members(Self::run_admin_requests);
         if self.requests.proposals.has_late(now) {

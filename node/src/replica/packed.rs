@@ -25,6 +25,7 @@ pub(crate) struct PackedReplica<E> {
     options: Arc<Options>,
     activity: Activity,
     is_hosted: bool,
+    is_thrifty: bool,
     led: Option<Generation>,
     notes: Option<Box<Notes>>,
     written: WriteSeq,
@@ -57,13 +58,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             buffers: _,
             out: _,
         } = self;
-        let Context { identity, options, activity, is_hosted, led, notes, .. } = cx;
+        let Context { identity, options, activity, is_hosted, is_thrifty, led, notes, .. } = cx;
         PackedReplica {
             engine,
             identity,
             options,
             activity,
             is_hosted,
+            is_thrifty,
             led,
             notes: (notes.count > 0).then(|| Box::new(notes)),
             written: effects.newest_write(),
@@ -89,6 +91,7 @@ impl<E: Engine> PackedReplica<E> {
             options,
             activity,
             is_hosted,
+            is_thrifty,
             led,
             notes,
             written,
@@ -112,6 +115,7 @@ impl<E: Engine> PackedReplica<E> {
             cx: Context {
                 activity,
                 is_hosted,
+                is_thrifty,
                 led,
                 notes: notes.map(|notes| *notes).unwrap_or_default(),
                 ..Context::new(identity, options, (E::CAPABILITIES, engine.standing()), now)

@@ -40,6 +40,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.cx.send_with(leader, &message, Attachment::of(&entry), forwards);
                 continue;
             }
+            self.cx.surplus.grow(self.cx.now, entry.record_len());
             self.step(Event::Propose(entry));
             if self.stopped.is_some() || self.cx.standing.generation != generation {
                 return;
@@ -49,7 +50,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// On a busy host a leader has one entry under way, unless many commands wait. The next one takes all that come meanwhile.
     fn gathers_commands(&self) -> bool {
-        self.cx.thrift.is_on
+        self.cx.economy.is_on
             && self.cx.leads()
             && self.log.commit < self.cx.standing.last
             && self.requests.proposals.are_few(GATHERED_MAX, GATHERED_BYTES_MAX)

@@ -66,6 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.stopped.is_none()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
+            && self.cx.surplus.deadline() == Time::MAX
             && !self.log.disk_space.is_full()
             && (self.members.is_steady() || self.members.is_settled())
     }
@@ -112,13 +113,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn economise(&mut self, is_host_busy: bool) {
         let Self { cx, engine, log, apply, .. } = self;
         let (timing, has_committed) =
-            (cx.options.timing, std::mem::replace(&mut cx.thrift.commit, log.commit) < log.commit);
-        cx.thrift.is_on = is_host_busy;
+            (cx.options.timing, std::mem::replace(&mut cx.economy.commit, log.commit) < log.commit);
+        cx.economy.is_on = is_host_busy;
         if !cx.leads() || !is_host_busy {
-            cx.thrift.ticks_from = Time::ZERO;
+            cx.economy.ticks_from = Time::ZERO;
         } else if has_committed {
             let delay_max = (timing.election_timeout_min / 4).saturating_sub(timing.heartbeat);
-            cx.thrift.ticks_from = (cx.now + timing.heartbeat).min(engine.deadline() + delay_max);
+            cx.economy.ticks_from = (cx.now + timing.heartbeat).min(engine.deadline() + delay_max);
         }
         if is_host_busy && !cx.leads() {
             log.cache.evict(apply.queue.next().min(log.writes.first_undurable()));
@@ -126,13 +127,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     pub(crate) const fn is_economising(&self) -> bool {
-        self.cx.thrift.is_on
+        self.cx.economy.is_on
     }
 
     /// Whether this leader has news that must not wait for its next entry or heartbeat.
     pub(crate) fn has_urgent_news(&self) -> bool {
-        let Context { thrift, now, .. } = &self.cx;
-        (!thrift.is_on || *now < thrift.is_followed_until) && self.has_news()
+        let Context { economy, now, .. } = &self.cx;
+        (!economy.is_on || *now < economy.is_followed_until) && self.has_news()
     }
 
     /// Keeps no more than this replica's part of its host's budgets.

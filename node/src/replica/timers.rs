@@ -14,7 +14,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Self { cx, engine, members, .. } = self;
         let may_act = members.is_steady() || members.may_act(engine.membership(), cx);
         if may_act && cx.activity != Activity::Resting {
-            engine.deadline().max(cx.thrift.ticks_from)
+            engine.deadline().max(cx.economy.ticks_from)
         } else {
             Time::MAX
         }
@@ -25,6 +25,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Self { cx, log, requests, transfers, members, .. } = self;
         let timers = [
             self.tick_at(),
+            // Messages have waited long enough for the followers that no quorum needs.
+            cx.surplus.deadline(),
             // A proposal reaches its deadline.
             requests.proposals.next_expiry(),
             // The backoff after a proposal that no leader took ends.

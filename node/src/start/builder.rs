@@ -61,6 +61,7 @@ pub struct Builder<S, D, E, L, T> {
     options: Options,
     /// Where the state machine runs, if that is set.
     apply_on: Option<ApplyOn>,
+    thrifty: bool,
     /// Those of the engine that was named when they were given.
     engine_options: Option<Box<dyn Any + Send>>,
     /// The node bootstraps no cluster, and waits to be added.
@@ -86,6 +87,7 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
             clock: None,
             options: Options::default(),
             apply_on: None,
+            thrifty: true,
             engine_options: None,
             joins: false,
             proofreads: cfg!(debug_assertions),
@@ -127,7 +129,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
-        let Self { cluster, node, members, machine, storage, transport, hosting, .. } = self;
+        let Self { cluster, node, members, machine, storage, transport, hosting, thrifty, .. } = self;
         let Self { clock, options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
         let engines = PhantomData;
@@ -141,6 +143,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             clock,
             options,
             apply_on,
+            thrifty,
             engine_options,
             joins,
             proofreads,
@@ -203,7 +206,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Sets the options of the node: see [`NodeConfig`] for each one's default and range.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
-        self.apply_on = config.apply_on;
+        (self.apply_on, self.thrifty) = (config.apply_on, config.thrifty);
         self.options = config.into();
         self
     }
@@ -247,7 +250,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, .. } = self;
+        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, thrifty, .. } = self;
         let Self { clock, mut options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
@@ -305,6 +308,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         let mut replica = Replica::<E, _, _>::recover(start, recovered)?;
         replica.set_machine_version(applier.runs().machine);
+        replica.set_thrifty(thrifty);
         replica.version_agreed(applier.cluster_version());
         check_own(node, own, replica.standing().last)?;
         transport.attach(&identity)?;

@@ -79,7 +79,7 @@ impl Clocks {
         (patience, may_have_sessions): (Duration, bool),
         cx: &mut Context,
     ) -> bool {
-        if !(cx.thrift.is_on && self.keeper.is_corrected_since(cx.now - CORRECTED_EVERY_IF_BUSY)) {
+        if !(cx.economy.is_on && self.keeper.is_corrected_since(cx.now - CORRECTED_EVERY_IF_BUSY)) {
             self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
         }
         if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {

@@ -1,0 +1,240 @@
+//! [`Surplus`]: thrifty replication (Moraru, Andersen, Kaminsky 2013, "There Is More Consensus in Egalitarian Parliaments"). The
+//! followers that a quorum does not need get their messages in batches.
+//!
+//! While quorums answer in quick succession, each entry costs every follower a wake-up, a sync and an answer, and the leader two system
+//! calls; a round of reads costs the same but for the sync. So the leader sends at once only to the quickest followers. To the engine,
+//! an entry that waits for the others looks like one that is being read from disk: it asks again when it is told so, and then for all
+//! that came meanwhile. Messages are only delayed, as any network may do, so safety depends on nothing here.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use consensus_api::{Engine, EntryRange, Event, Index, NodeId, Time, quorum};
+
+use crate::replica::Replica;
+use crate::replica::outputs::OutgoingFrame;
+
+/// So many answers of a quorum within [`RUN_TIME`] begin a spell of thrift.
+const RUN_QUORUMS: u32 = 16;
+const RUN_TIME: Duration = Duration::from_millis(64);
+/// After a spell all followers get each message at once again, which shows who is the quickest now.
+const SPELL: Duration = Duration::from_millis(500);
+/// How long a message waits at most. It is also what a request loses if one of the quickest followers fails.
+const DELAY_MAX: Duration = Duration::from_millis(8);
+/// A larger entry is worth a frame of its own, and its memory is shared instead of copied.
+const ENTRY_BYTES_MAX: usize = 32 << 10;
+/// So many bytes wait at most.
+const BATCH_BYTES_MAX: usize = 64 << 10;
+/// No spell begins within this time of a follower's request.
+const SUSPENSION: Duration = Duration::from_millis(100);
+/// After a spell in which the quickest followers were never enough, the pause doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// What a quorum has answered.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Answered {
+    #[default]
+    Entries,
+    Reads,
+}
+
+/// The followers that get their messages in batches, and what waits for them.
+#[derive(Default, Debug)]
+pub(crate) struct Surplus {
+    followers: Vec<NodeId>,
+    spell_ends: Time,
+    /// Quorums count towards a run from then on.
+    counts_from: Time,
+    /// When the run began, and its quorums.
+    run: (Time, u32),
+    /// What the last quorum answered.
+    answered: Answered,
+    /// The sender of the message that the engine is handling.
+    pub(crate) sender: Option<NodeId>,
+    /// Follows a spell that fails. Zero once the quickest followers were enough.
+    pause: Duration,
+    batch: Option<Batch>,
+    /// The followers for which the engine has requested entries of the batch.
+    waiting: Vec<NodeId>,
+    /// Its messages without entries.
+    frames: Vec<OutgoingFrame>,
+    /// Entries up to here have waited already.
+    released: Index,
+}
+
+/// What is known of the messages that wait.
+#[derive(Clone, Copy, Debug)]
+struct Batch {
+    due: Time,
+    bytes: usize,
+    /// The first entry among them.
+    first: Option<Index>,
+    /// Whether a quorum has answered since they began to wait.
+    has_quorum: bool,
+}
+
+impl Surplus {
+    /// When the messages that wait are sent.
+    pub(crate) fn deadline(&self) -> Time {
+        self.batch.map_or(Time::MAX, |batch| batch.due)
+    }
+
+    /// So many bytes more are part of the batch, if there is one.
+    pub(crate) fn grow(&mut self, now: Time, bytes: usize) {
+        if let Some(batch) = &mut self.batch {
+            batch.bytes += bytes;
+            if batch.bytes >= BATCH_BYTES_MAX {
+                batch.due = now;
+            }
+        }
+    }
+
+    /// A follower has clients, who wait until it has applied. All followers get their messages at once, for a while.
+    pub(crate) fn suspend(&mut self, now: Time) {
+        (self.spell_ends, self.counts_from) = (now, now + self.pause.max(SUSPENSION));
+        if let Some(batch) = &mut self.batch {
+            batch.due = now;
+        }
+    }
+
+    /// Counts the answer of a quorum. Returns whether it completes a run.
+    fn completes_run(&mut self, now: Time, answered: Answered) -> bool {
+        self.answered = answered;
+        if let Some(batch) = &mut self.batch {
+            batch.has_quorum = true;
+        }
+        if now < self.counts_from {
+            return false;
+        }
+        let (began, quorums) = self.run;
+        self.run = if now.since(began) <= RUN_TIME { (began, quorums + 1) } else { (now, 1) };
+        self.run.1 >= RUN_QUORUMS
+    }
+
+    /// Begins a spell. These are the voting followers, the quickest first.
+    fn begin_spell(&mut self, now: Time, mut followers: Vec<NodeId>) {
+        followers.drain(..quorum::majority(followers.len() + 1) - 1);
+        self.followers = followers;
+        self.spell_ends = now + SPELL;
+        // By then the last batch is acknowledged, so that all followers compete on equal terms.
+        (self.counts_from, self.run) = (self.spell_ends + 2 * DELAY_MAX, (now, 0));
+    }
+
+    #[inline]
+    fn includes(&self, now: Time, follower: NodeId) -> bool {
+        now < self.spell_ends && self.followers.contains(&follower)
+    }
+
+    fn batch(&mut self, now: Time) -> &mut Batch {
+        self.batch.get_or_insert(Batch { due: now + DELAY_MAX, bytes: 0, first: None, has_quorum: false })
+    }
+
+    /// Lets the newest entry wait for a follower that has all before it. Returns whether it does.
+    fn hold_entry(&mut self, now: Time, follower: NodeId, index: Index, bytes: usize) -> bool {
+        if index <= self.released || bytes > ENTRY_BYTES_MAX {
+            return false;
+        }
+        if let first @ None = &mut self.batch(now).first {
+            *first = Some(index);
+            self.grow(now, bytes);
+        }
+        if !self.waiting.contains(&follower) {
+            self.waiting.push(follower);
+        }
+        true
+    }
+
+    fn hold_frame(&mut self, now: Time, frame: OutgoingFrame) {
+        self.batch(now);
+        self.grow(now, frame.frame.len());
+        self.frames.push(frame);
+    }
+
+    /// Ends the wait of the batch, with the entries up to `last`. If it has waited in full and the quickest followers were not enough,
+    /// the spell ends.
+    fn release(&mut self, now: Time, commit: Index, last: Index) {
+        let Some(batch) = self.batch.take() else { return };
+        self.released = last;
+        if batch.first.map_or(batch.has_quorum, |first| commit >= first) {
+            self.pause = Duration::ZERO;
+        } else if batch.bytes < BATCH_BYTES_MAX && now < self.spell_ends {
+            (self.spell_ends, self.counts_from) = (now, now + self.pause);
+            self.pause = (self.pause * 2).clamp(RUN_TIME, PAUSE_MAX);
+        }
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// See [`NodeConfig::thrifty`](crate::NodeConfig::thrifty). On at first.
+    pub(crate) const fn set_thrifty(&mut self, is_thrifty: bool) {
+        self.cx.is_thrifty = is_thrifty;
+    }
+
+    /// A quorum has answered. The groups of a host share their packets and syncs, so they have nothing to save.
+    #[inline]
+    pub(super) fn count_quorum(&mut self, answered: Answered) {
+        if E::CAPABILITIES.leader
+            && self.cx.leads()
+            && self.cx.is_thrifty
+            && !self.cx.is_hosted
+            && self.cx.surplus.completes_run(self.cx.now, answered)
+        {
+            self.choose_surplus();
+        }
+    }
+
+    /// The quickest followers are those whose logs are ahead; for reads, the one whose answer has just completed the quorum.
+    #[cold]
+    fn choose_surplus(&mut self) {
+        let (engine, surplus, mut followers) = (&self.engine, &mut self.cx.surplus, Vec::new());
+        engine.progress(&mut followers);
+        followers.retain(|follower| engine.membership().is_voter(follower.peer));
+        if surplus.answered == Answered::Reads && followers.len() > 2 {
+            surplus.run.1 = 0; // of several, it is not known which were the quickest
+            return;
+        }
+        followers.sort_by_key(|follower| {
+            let has_confirmed = surplus.answered == Answered::Reads && Some(follower.peer) == surplus.sender;
+            Reverse((has_confirmed, follower.matched))
+        });
+        surplus.begin_spell(self.cx.now, followers.iter().map(|follower| follower.peer).collect());
+    }
+
+    /// Whether messages to this member may wait. None does while members change or leadership is transferred.
+    #[inline]
+    fn is_surplus(&self, member: NodeId) -> bool {
+        self.cx.surplus.includes(self.cx.now, member) && self.cx.leads() && self.members.is_steady()
+    }
+
+    /// Whether these entries wait, to be sent with later ones. A follower that lacks more than the newest entry gets them at once.
+    #[inline]
+    pub(super) fn delays_entries(&mut self, to: NodeId, range: EntryRange) -> bool {
+        if !self.is_surplus(to) || range.first != self.cx.standing.last {
+            return false;
+        }
+        let Some(entry) = self.log.cache.get(range.first) else { return false };
+        self.cx.surplus.hold_entry(self.cx.now, to, entry.index, entry.record_len())
+    }
+
+    /// Lets the frame wait that the engine has just sent to this member, if it probably asks for a round of reads.
+    #[inline]
+    pub(super) fn delay_frame(&mut self, to: NodeId) {
+        if self.cx.surplus.answered == Answered::Reads
+            && self.is_surplus(to)
+            && let Some(frame) = self.cx.frames.pop()
+        {
+            self.cx.surplus.hold_frame(self.cx.now, frame);
+        }
+    }
+
+    /// Sends the frames that have waited, and has the engine request the entries again.
+    #[cold]
+    pub(super) fn send_to_surplus(&mut self) {
+        let Self { cx, log, .. } = self;
+        cx.surplus.release(cx.now, log.commit, cx.standing.last);
+        cx.frames.append(&mut cx.surplus.frames);
+        for to in std::mem::take(&mut cx.surplus.waiting) {
+            self.step(Event::Loaded { to });
+        }
+    }
+}
