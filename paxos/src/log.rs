@@ -24,7 +24,11 @@ pub(crate) trait Ballots {
 }
 
 impl Ballots for TrackedLog {
+    #[inline]
     fn ballot_at(&self, slot: Index) -> Option<Generation> {
+        if slot > self.last() {
+            return None; // a new slot, as most are
+        }
         self.run_from(slot).filter(|run| run.first <= slot).map(|run| run.generation)
     }
 
@@ -48,6 +52,7 @@ impl Ballots for TrackedLog {
         reached >= last
     }
 
+    #[inline]
     fn put<M>(&mut self, now: Time, entry: Entry, effects: &mut Effects<M>) -> WriteSeq {
         assert!(entry.index > self.compacted(), "what is compacted stays compacted");
         assert!(

@@ -98,12 +98,14 @@ impl Quorums {
 }
 
 impl Wire for Quorums {
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         for size in [self.phase_1, self.phase_2] {
             out.put_u16_le(size.map_or(0, NonZeroU16::get));
         }
     }
 
+    #[inline]
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
         let mut size = || from.try_get_u16_le().map(NonZeroU16::new);
         Ok(Self { phase_1: size()?, phase_2: size()? })

@@ -38,6 +38,7 @@ impl MultiPaxos {
         }
     }
 
+    #[inline(never)] // most steps only find that there is nothing to send
     fn send_unsent(&mut self, effects: &mut Effects<Message>) {
         let Self { state: State::Proposing(leading), log, limits, .. } = self else { return };
         let info = leading.info(self.commit, self.acceptor.sizes());

@@ -140,13 +140,16 @@ impl MultiPaxos {
         if !matches!(self.state, State::Following(_)) {
             self.step_down(effects);
         }
+        let mut was_heard = false;
         if let State::Following(following) = &mut self.state {
-            following.heard = true;
+            was_heard = std::mem::replace(&mut following.heard, true);
             following.barrier = following.barrier.max(info.barrier);
             following.announced = following.announced.max(info.commit);
         }
-        self.timers.contact = self.timers.now;
-        self.timers.draw_election();
+        if !was_heard {
+            self.timers.draw_election();
+        }
+        self.timers.hear_leader();
         if self.lease.is_some() {
             self.grant_lease();
         }

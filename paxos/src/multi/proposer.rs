@@ -186,7 +186,7 @@ impl MultiPaxos {
     }
 
     /// A value is chosen once a quorum has accepted it, all at this ballot. Slots are chosen in any order, but only the chosen prefix is
-    /// announced. Returns whether it has grown: then the next slots may have a quorum of other voters.
+    /// announced. Returns whether it has grown, but not to the end: the next slots may have a quorum of other voters.
     pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
         let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else {
@@ -201,7 +201,7 @@ impl MultiPaxos {
         let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { return false };
         let chosen = chosen.min(configurations.last_alike(commit.next()));
         self.commit_upto(chosen, effects);
-        true
+        chosen < self.log.last()
     }
 
     /// Takes note of an answer to this proposer.

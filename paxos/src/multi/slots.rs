@@ -11,6 +11,7 @@ pub(super) struct Slots {
 
 impl Slots {
     /// Adds `first ..= last`.
+    #[inline]
     pub(super) fn insert(&mut self, first: Index, last: Index) {
         match self.ranges.last_mut() {
             _ if first > last => {}
@@ -21,6 +22,7 @@ impl Slots {
     }
 
     /// Replaces the ranges that `first ..= last` touches by one that covers them all.
+    #[cold]
     fn join(&mut self, first: Index, last: Index) {
         let from = self.ranges.partition_point(|(_, end)| end.next() < first);
         let upto = self.ranges.partition_point(|(start, _)| *start <= last.next());

@@ -30,6 +30,7 @@ impl Impact {
 
 impl MultiPaxos {
     /// Does all that follows from a step of a proposer that is not known to be steady.
+    #[inline(never)] // keeps the usual steps small
     pub(super) fn end_proposers_step(&mut self, effects: &mut Effects<Message>) {
         self.propose_what_is_left(effects);
         while self.advance_chosen(effects) {}
