@@ -57,9 +57,10 @@ pages! {
     requests "requests",
     clients "clients",
     groups "groups",
-    partitions "partitions",
-    transactions "transactions",
-    coordination "coordination",
+    // The crates of these three test their examples, so that this one's examples need not build them.
+    #[cfg(not(doctest))] partitions "partitions",
+    #[cfg(not(doctest))] transactions "transactions",
+    #[cfg(not(doctest))] coordination "coordination",
     engines "engines",
     etcd "etcd",
     comparison "comparison",

@@ -86,3 +86,8 @@ pub use timekeeping::{Ticker, keep_time};
 pub use transaction::touches::Touch;
 pub use transaction::{Delete, Operation, OperationAnswer, Put, Transaction, TransactionAnswer};
 pub use watch::{Changes, Watch, Watches};
+
+/// Tests the examples of this crate's page in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/coordination.md")]
+struct Manual;

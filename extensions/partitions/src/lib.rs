@@ -57,3 +57,8 @@ pub use span::{Span, stable_hash};
 #[doc = include_str!("../README.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}
+
+/// Tests the examples of this crate's page in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/partitions.md")]
+struct Manual;

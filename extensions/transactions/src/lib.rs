@@ -66,3 +66,8 @@ pub use tablet::Tablet;
 pub use time::HybridTime;
 pub use transaction::{KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Transaction};
 pub use view::View;
+
+/// Tests the examples of this crate's page in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/transactions.md")]
+struct Manual;
