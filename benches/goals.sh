@@ -28,7 +28,9 @@ if [ $measures = yes ]; then
         >"$folder/machine.txt"
     bench=(cargo bench -q --features multi-paxos --bench)
     measure ours "${bench[@]}" cluster -- --seconds 0.6 --rounds 3 --only limits,memory,durable,reads,faults
-    measure defaults "${bench[@]}" cluster -- --seconds 0.1 --rounds 15 --only places,starts,engines
+    measure defaults "${bench[@]}" cluster -- --seconds 0.1 --rounds 15 --only places,starts
+    # In short turns, for a few percent are at stake, and the speed of a shared machine changes by more within a second.
+    measure paxos "${bench[@]}" cluster -- --seconds 0.02 --rounds 75 --only engines
     measure threads "${bench[@]}" cluster -- --seconds 0.1 --rounds 15 --only places --threads "$(nproc)"
     measure costs "${bench[@]}" costs -- --seconds 0.5
     cd peers
@@ -136,7 +138,7 @@ for runtime in "defaults:a runtime of one thread" 'threads:`#[tokio::main]`'; do
     goal "writes in memory on ${runtime#*:}, in % of the best \`apply_on\`" "1 / 64 / 1,024 clients" ≥ 90 \
         $(percent $(cells "${runtime%%:*}" "default per second" 5 1 64 1024))
 done
-goal "writes in memory on Multi-Paxos, in % of Raft" "1 client" ≥ 95 $(percent $(cells defaults "memory: clients | Raft" 4 1))
+goal "writes in memory on Multi-Paxos, in % of Raft" "1 client" ≥ 95 $(percent $(cells paxos "memory: clients | Raft" 4 1))
 goal "ms from a start with a small log to the first answered write" "a lone node / a follower / all three" ≤ 100 \
     $(cells defaults starts 2 "a lone node, again" "a follower, again" "three nodes, again")
 best="ratio: quorate raft, one entry with all (as \`node\` does)"

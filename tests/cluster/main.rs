@@ -122,7 +122,7 @@ tests::on_every_engine! { tests::mount:
     submission {
         entries_are_sent_before_the_thread_of_the_log_is_woken needs Leader,
         writes_of_several_turns_share_an_entry,
-        quick_writes_take_fewer_frames_unless_thrift_is_turned_off needs Leader,
+        quick_reads_take_fewer_frames_unless_thrift_is_turned_off needs Leader,
     }
     status {
         the_last_change_shows_at_once,

@@ -11,6 +11,7 @@ use quorate::{
     StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
+use tests::imagined::Imagined;
 use tests::nodes::lone_node;
 use tests::watched::Watched;
 
@@ -60,31 +61,36 @@ pub(crate) async fn entries_are_sent_before_the_thread_of_the_log_is_woken<E: En
     tests::stop(members.map(|(node, _)| node)).await;
 }
 
-pub(crate) async fn quick_writes_take_fewer_frames_unless_thrift_is_turned_off<E: Engine>() {
-    tokio::time::pause(); // however slow the machine is, the writes are quick
+/// The logs are in memory, where writes have no syncs to save.
+pub(crate) async fn quick_reads_take_fewer_frames_unless_thrift_is_turned_off<E: Engine>() {
+    tokio::time::pause(); // however slow the machine is, the requests are quick
     for thrifty in [true, false] {
-        let (network, frames) = (LocalNetwork::new(), Arc::new(AtomicUsize::new(0)));
+        let (network, clock, frames) =
+            (LocalNetwork::new(), Imagined::begin(), Arc::new(AtomicUsize::new(0)));
         let nodes = [1, 2, 3].map(|id| {
             let frames = frames.clone();
-            let count = move |_, frame: &Frame| {
-                frames.fetch_add(usize::from(frame.len() > COMMAND_BYTES), Relaxed);
+            let count = move |_, _: &Frame| {
+                frames.fetch_add(1, Relaxed);
             };
             let node = Node::builder("thrift", id, [1, 2, 3], Sink).storage(MemoryLog::new());
             let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).thrifty(thrifty);
-            node.transport(Watched(network.transport(id), count))
-                .config(config)
-                .engine::<E>()
-                .start()
-                .unwrap()
+            let node = node.transport(Watched(network.transport(id), count)).clock(clock.clone());
+            node.config(config).engine::<E>().start().unwrap()
         });
         let leader = nodes[0].wait_for_leader().await.unwrap();
         let leader = nodes.iter().find(|node| node.id() == leader).unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await; // the members agree on a version meanwhile
+        frames.store(0, Relaxed);
         for _ in 0..200 {
-            leader.propose(vec![0; COMMAND_BYTES]).await.unwrap();
+            leader.propose(Vec::new()).await.unwrap();
         }
-        let frames = frames.load(Relaxed);
-        assert!(if thrifty { frames < 250 } else { frames == 400 }, "{}: {frames}", E::NAME);
+        let of_writes = frames.swap(0, Relaxed);
+        for _ in 0..200 {
+            leader.read(|_| ()).await.unwrap();
+        }
+        let of_reads = frames.load(Relaxed);
+        assert!(of_writes > 750, "{}: each follower gets each entry, and answers: {of_writes}", E::NAME);
+        assert!(if thrifty { of_reads < 500 } else { of_reads > 750 }, "{}: {of_reads}", E::NAME);
         tests::stop(nodes).await;
     }
 }

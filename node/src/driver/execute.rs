@@ -62,6 +62,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             *now = self.clock.now();
         }
         let has_news = self.take_durable(*now);
+        self.replica.note_submission();
         self.submission =
             if self.replica.is_writing() { Submission::BehindFrames } else { Submission::AtOnce };
         has_news

@@ -51,6 +51,8 @@ pub(crate) struct Surplus {
     answered: Answered,
     /// The sender of the message that the engine is handling.
     pub(crate) sender: Option<NodeId>,
+    /// The last write of this node's log was durable at once, as in memory. Followers with such a log have no syncs to save.
+    is_log_instant: bool,
     /// Follows a spell that fails. Zero once the quickest followers were enough.
     pause: Duration,
     batch: Option<Batch>,
@@ -103,7 +105,7 @@ impl Surplus {
         if let Some(batch) = &mut self.batch {
             batch.has_quorum = true;
         }
-        if now < self.counts_from {
+        if now < self.counts_from || answered == Answered::Entries && self.is_log_instant {
             return false;
         }
         let (began, quorums) = self.run;
@@ -168,6 +170,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// See [`NodeConfig::thrifty`](crate::NodeConfig::thrifty). On at first.
     pub(crate) const fn set_thrifty(&mut self, is_thrifty: bool) {
         self.cx.is_thrifty = is_thrifty;
+    }
+
+    /// The log has got a batch, and has said whether that is durable already.
+    #[inline]
+    pub(crate) fn note_submission(&mut self) {
+        self.cx.surplus.is_log_instant = !self.is_writing();
     }
 
     /// A quorum has answered. The groups of a host share their packets and syncs, so they have nothing to save.
