@@ -215,6 +215,7 @@ impl<S: StateMachine> Worker<S> {
                 if are_many
                     && self.placement.is_away_and_quick(entry.count)
                     && !self.applier.machine().may_block()
+                    && answers.can_wait()
                 {
                     return self.apply_then_answer(&entry, answers);
                 }
