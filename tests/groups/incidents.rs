@@ -12,15 +12,26 @@ use testkit::hosts::Weather;
 use crate::files::Files;
 use crate::options;
 
-const HEARTBEAT: Duration = Duration::from_millis(100);
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// A write without a fault: a few frames and a sync or two.
-const QUICK: Duration = Duration::from_millis(30);
+pub(crate) const QUICK: Duration = Duration::from_millis(30);
 
-fn start<E: Engine>(plan: Plan) -> Cluster<E> {
+pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
     let options = options::of::<E>(&plan);
     Cluster::start(plan, Files::new, options)
+}
+
+/// With logs that seldom ask for a compaction.
+pub(crate) fn start_roomy<E: Engine>(plan: Plan) -> Cluster<E> {
+    let (options, groups) = (options::of::<E>(&plan), plan.groups.len() as u64);
+    let roomy = |seed| {
+        let mut files = Files::new(seed);
+        files.config = files.config.segment_bytes((groups << 12).max(1 << 20));
+        files
+    };
+    Cluster::start(plan, roomy, options)
 }
 
 /// Three hosts whose groups have all come to rest.
@@ -36,7 +47,7 @@ fn resting_replicas<E: Engine>(cluster: &Cluster<E>) -> usize {
 }
 
 #[track_caller]
-fn await_rest<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
+pub(crate) fn await_rest<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
     let rests = cluster.run_until(5 * TIMEOUT, |cluster| resting_replicas(cluster) == replicas);
     assert!(rests, "{} of {replicas} rest\n{}", resting_replicas(cluster), cluster.simulation.journal());
 }
@@ -224,13 +235,7 @@ fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: 
 fn restart_without_a_storm<E: Engine>(groups: u32) {
     let (mut plan, replicas) = (Plan::quiet(6, 3, groups), 3 * groups as usize);
     plan.look_every = TIMEOUT / 4;
-    let options = options::of::<E>(&plan);
-    let roomy = |seed| {
-        let mut files = Files::new(seed);
-        files.config = files.config.segment_bytes((u64::from(groups) << 12).max(1 << 20));
-        files
-    };
-    let mut cluster = Cluster::<E>::start(plan, roomy, options);
+    let mut cluster = start_roomy::<E>(plan);
     await_rest(&mut cluster, replicas);
     let (frames, bytes) = traffic(&mut cluster);
     assert!(frames <= 66 && bytes <= 66 * 40, "idle hosts send {frames} frames and {bytes} bytes a second");
@@ -357,15 +362,6 @@ fn a_group_that_takes_nothing_delays_no_other<E: Engine>() {
     assert!(stuck.iter().all(|write| !write.is_over()));
     assert_eq!(generations(&cluster)[&GroupId(2)], before);
     cluster.finish();
-}
-
-macro_rules! with_leaders {
-    ($($tests:tt)+) => {
-        #[cfg(feature = "raft")]
-        tests::each!(raft, quorate::Raft, $($tests)+);
-        #[cfg(feature = "multi-paxos")]
-        tests::each!(multi_paxos, quorate::MultiPaxos, $($tests)+);
-    };
 }
 
 with_leaders! {

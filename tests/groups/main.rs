@@ -2,6 +2,19 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+/// Runs these tests on the engines that have a leader.
+#[cfg(any(feature = "raft", feature = "multi-paxos"))]
+macro_rules! with_leaders {
+    ($($tests:tt)+) => {
+        #[cfg(feature = "raft")]
+        tests::each!(raft, quorate::Raft, $($tests)+);
+        #[cfg(feature = "multi-paxos")]
+        tests::each!(multi_paxos, quorate::MultiPaxos, $($tests)+);
+    };
+}
+
+#[cfg(any(feature = "raft", feature = "multi-paxos"))]
+mod economy;
 mod files;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;

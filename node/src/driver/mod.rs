@@ -11,6 +11,7 @@ pub(crate) mod gathering;
 pub(crate) mod inputs;
 mod packed;
 pub(crate) mod readiness;
+mod regrouping;
 mod requests;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
@@ -23,7 +24,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use consensus_api::{
-    Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
+    Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Role, Room, StateMachine, Time, Transport,
 };
 use futures::channel::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -34,6 +35,7 @@ use crate::applier::worker_port::WorkerPort;
 use crate::driver::execute::Submission;
 use crate::driver::gathering::Gathering;
 use crate::driver::inputs::{Inputs, Intake};
+use crate::driver::regrouping::Regrouping;
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
 use crate::driver::timer::DriverTimer;
@@ -66,6 +68,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     /// Until the task is woken by something else, it is not woken by the log.
     pub(crate) is_log_ignored: bool,
     pub(crate) gathering: Gathering,
+    regrouping: Regrouping,
     /// What the wall clock showed, and until when that will do.
     wall: (LogTime, Time),
     /// The task that its sources wake.
@@ -107,6 +110,8 @@ const ROUNDS_MAX: usize = 16;
 const ADVANCES_MAX: usize = 4;
 /// Log time counts milliseconds, so the wall clock is not read more often than this.
 const WALL_READ_EVERY: Duration = Duration::from_micros(250);
+/// The timer of a leader on a busy host may ring so much too early.
+const TIMER_SLACK: Duration = Duration::from_millis(25);
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     pub(crate) fn new(
@@ -132,6 +137,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             submission: Submission::default(),
             is_log_ignored: false,
             gathering: Gathering::default(),
+            regrouping: Regrouping::default(),
             wall: (LogTime::ZERO, Time::ZERO),
             task: Waker::noop().clone(),
             tenancy,
@@ -140,7 +146,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
         self.begin_turn(cx.waker());
-        let takes_requests = !self.gathers(cx);
+        let takes_requests = self.takes_requests(cx);
         if self.submission == Submission::Postponed {
             self.submission = Submission::AtOnce;
         }
@@ -163,9 +169,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
             let (mut now, wall) = self.read_clocks();
             self.take_notices(now);
+            let commit = self.replica.standing().commit;
             self.take_in(now, wall);
+            let regroups = self.holds_next_entry(commit);
             self.review_rest(now);
             again = self.advance(&mut now, wall);
+            if regroups {
+                self.regrouping.begin(&self.task);
+            }
             again |= self.review_rest(now);
             self.replica.defer_commit_notice(self.stopping.is_none());
             self.stop_if_quiet(now);
@@ -182,11 +193,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             if let Some(orders) = &mut self.chunk_orders {
                 orders.close(now, |to| self.replica.is_sending_snapshot(to));
             }
-            let due = self
-                .publisher
-                .due(&self.replica)
-                .min(self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline));
-            again |= self.timer.poll(self.replica.deadline().min(due));
+            again |= self.set_timer();
             if self.submission == Submission::Postponed {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -194,6 +201,21 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         self.yield_once(cx);
         Poll::Pending
+    }
+
+    /// Returns whether a time set before has come.
+    #[inline]
+    fn set_timer(&mut self) -> bool {
+        let of_host = self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline);
+        let deadline = self.replica.deadline().min(self.publisher.due(&self.replica)).min(of_host);
+        // On a busy host each commit defers the leader's heartbeat, and a turn costs more than setting the timer.
+        if self.replica.is_economising()
+            && self.replica.standing().role == Role::Leader
+            && self.stopping.is_none()
+        {
+            self.timer.postpone(deadline, TIMER_SLACK);
+        }
+        self.timer.poll(deadline)
     }
 
     fn begin_turn(&mut self, task: &Waker) {
@@ -232,17 +254,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         (now, self.wall.0)
     }
 
-    /// Whether requests stay in their channel for another turn of the runtime. Only for a log that has a sync to wait for.
-    fn gathers(&mut self, cx: &mut Context<'_>) -> bool {
-        let gathers = (self.submission != Submission::AtOnce || self.gathering.is_waiting())
-            && self.gathering.waits(self.inputs.requests_queued(), || self.clock.now());
-        if gathers {
-            // The next turn comes after the runtime has looked at its sockets.
-            let _pending = pin!(yield_now()).poll(cx);
-        }
-        gathers
-    }
-
     /// Yields once. Clients just answered often propose again at once, and that append carries the commit index. If none comes, the next
     /// poll sends it alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) {
@@ -279,6 +290,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Gives the replica the events that have come.
     fn take_in(&mut self, now: Time, wall: LogTime) {
         if self.inputs.abandoned || !self.inputs.requests.is_empty() {
+            self.regrouping.count(self.inputs.requests.len());
             self.take_requests(now);
         }
         let mut has_connection_changed = false;

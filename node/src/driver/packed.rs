@@ -49,7 +49,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// At the end of a turn: whether the replica is to be packed. One that does not rest is unpacked at once, which frees its buffers.
     pub(super) fn end_turn(&mut self) -> bool {
         let Some(tenancy) = &mut self.tenancy else { return false };
-        tenancy.end_turn(&self.replica);
+        tenancy.end_turn(&mut self.replica);
         let (now, rests) = (self.replica.now(), self.replica.activity() == Activity::Resting);
         let mut is_idle = || {
             self.replica.may_pack()

@@ -1,13 +1,50 @@
 //! What handles ask of a driver, the request to stop included.
 
-use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport};
+use std::pin::pin;
+use std::task::Context;
 
+use consensus_api::{Engine, Index, LogStorage, Role, Standing, StateMachine, Time, Transport};
+use tokio::task::yield_now;
+
+use crate::driver::execute::Submission;
 use crate::driver::{Driver, Stopping};
 use crate::handle::request::Request;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::status::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+    /// Whether this turn takes the requests from their channel. Only before a sync is it worth waiting for more.
+    #[inline]
+    pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.regrouping.is_waiting() {
+            let has_ended = self.regrouping.ends(cx.waker());
+            self.replica.await_clients(!has_ended);
+            return has_ended;
+        }
+        let gathers = (self.submission != Submission::AtOnce || self.gathering.is_waiting())
+            && self.gathering.waits(self.inputs.requests_queued(), || self.clock.now());
+        if gathers {
+            // The next turn comes after the runtime has looked at its sockets.
+            let _pending = pin!(yield_now()).poll(cx);
+        }
+        !gathers
+    }
+
+    /// On a busy host, lets the next entry wait if the events of this round have committed all others. Returns whether it does.
+    #[inline]
+    pub(super) fn holds_next_entry(&mut self, commit_before: Index) -> bool {
+        let Standing { role, commit, last, .. } = self.replica.standing();
+        let holds = self.replica.is_economising()
+            && role == Role::Leader
+            && commit > commit_before
+            && commit == last
+            && self.regrouping.is_due();
+        if holds {
+            self.replica.await_clients(true);
+        }
+        holds
+    }
+
     pub(super) fn take_requests(&mut self, now: Time) {
         if self.inputs.abandoned && self.stopping.is_none() {
             self.begin_to_stop(now);

@@ -156,16 +156,20 @@ impl Tenancy {
         }
     }
 
-    /// At the end of a turn. On a busy host, the acknowledgements that follow those of a quorum wait for the leader's next turn.
-    pub(crate) fn end_turn<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>) {
+    /// At the end of a turn. On a busy host, answers that commit nothing wait for the leader's next turn: the acknowledgements that follow
+    /// those of a quorum, and the answers to a batch of committed entries and its heartbeats.
+    pub(crate) fn end_turn<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>) {
         let Standing { commit, last, .. } = replica.standing();
-        if std::mem::replace(&mut self.commit, commit) == commit {
+        let has_sent_batch = replica.has_served_surplus();
+        if std::mem::replace(&mut self.commit, commit) != commit {
+            self.committed_at = replica.now();
+        } else if !has_sent_batch {
             return;
         }
-        self.committed_at = replica.now();
         if self.leads && replica.is_economising() && commit == last && replica.is_quiet() {
             self.is_unhurried = true;
-            self.claim.0.mailbox.set_unhurried((replica.engine().membership().voters().len().max(1) - 1) / 2);
+            let followers = replica.engine().membership().voters().len().max(1) - 1;
+            self.claim.0.mailbox.set_unhurried(followers / 2 + if has_sent_batch { followers } else { 0 });
         }
     }
 

@@ -291,7 +291,9 @@ impl Task {
         exchange.pools.machines.relieve();
         let sent = std::mem::take(&mut lock(&exchange.peers).frames_sent);
         let frames = u128::from(std::mem::take(&mut self.frames)) + u128::from(sent);
-        let has_many = frames * 1000 > BUSY_FRAMES_PER_SECOND * timing.heartbeat.as_millis();
+        // A busy host sends fewer frames for the same work.
+        let weight = if exchange.counts.is_busy.load(Ordering::Relaxed) { 2 } else { 1 };
+        let has_many = weight * frames * 1000 > BUSY_FRAMES_PER_SECOND * timing.heartbeat.as_millis();
         exchange.counts.is_busy.store(has_many && exchange.counts.awake() >= BUSY_GROUPS, Ordering::Relaxed);
         let mailboxes = lock(&exchange.mailboxes);
         let nodes: Vec<NodeId> = lock(&exchange.peers).by_node.keys().copied().collect();

@@ -124,6 +124,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// need less.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
+        if new.is_some() && !self.cx.surplus.is_idle() {
+            self.send_to_surplus(); // or a follower would need the snapshot for the entries that wait
+        }
         let Apply { queue, retention, .. } = &mut self.apply;
         // On a full disk, room comes first.
         let needed = if self.log.disk_space.is_full() {

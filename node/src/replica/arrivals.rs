@@ -39,6 +39,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.lose(peer, &self.cx);
                 self.members.versions.lose(now, peer);
                 self.members.peers.records.lose(peer);
+                self.cx.surplus.suspend(now);
                 self.step(Event::Unreachable(peer));
             }
             Arrival::Refused { reason, .. } => self.note(reason),

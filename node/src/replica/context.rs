@@ -49,6 +49,8 @@ pub(crate) struct Context {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Economy {
     pub(crate) is_on: bool,
+    /// The next entry waits for the clients that have just been answered.
+    pub(crate) awaits_clients: bool,
     /// The commit index at the last look.
     pub(crate) commit: Index,
     /// The engine gets no tick before this.

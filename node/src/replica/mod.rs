@@ -147,7 +147,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             "members that count as steady are so"
         );
         self.tend_members(Self::continue_bootstrap);
-        if now >= self.tick_at() {
+        let ticks = now >= self.tick_at();
+        if ticks {
             // The state machine may have restored a newer snapshot than the engine knows of.
             let known = self.apply.queue.applied().min(self.cx.standing.commit);
             self.step(Event::Applied(known));
@@ -160,9 +161,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !self.members.is_bootstrapping() {
             self.advance_as_member(now);
         }
-        if now >= self.cx.surplus.deadline() {
-            self.send_to_surplus();
-        }
+        self.serve_surplus(ticks);
         self.tend_members(Self::run_admin_requests);
         if self.requests.proposals.has_late(now) {
             self.requests.proposals.expire(now);

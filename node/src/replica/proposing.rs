@@ -52,8 +52,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn gathers_commands(&self) -> bool {
         self.cx.economy.is_on
             && self.cx.leads()
-            && self.log.commit < self.cx.standing.last
+            && (self.log.commit < self.cx.standing.last || self.cx.economy.awaits_clients)
             && self.requests.proposals.are_few(GATHERED_MAX, GATHERED_BYTES_MAX)
+    }
+
+    /// Whether a few commands wait even without an entry under way. See `driver/regrouping.rs`.
+    pub(crate) const fn await_clients(&mut self, awaits: bool) {
+        self.cx.economy.awaits_clients = awaits;
     }
 
     /// Advances log time, and asks the other voters for their clocks when due.

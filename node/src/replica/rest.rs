@@ -66,7 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.stopped.is_none()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
-            && self.cx.surplus.deadline() == Time::MAX
+            && self.cx.surplus.is_idle()
             && !self.log.disk_space.is_full()
             && (self.members.is_steady() || self.members.is_settled())
     }

@@ -5,22 +5,18 @@
 //! calls; a round of reads costs the same but for the sync. So the leader sends at once only to the quickest followers. To the engine,
 //! an entry that waits for the others looks like one that is being read from disk: it asks again when it is told so, and then for all
 //! that came meanwhile. Messages are only delayed, as any network may do, so safety depends on nothing here.
+//!
+//! The groups of a host share packets and syncs. But each entry costs each follower two turns of its task, so they are thrifty while
+//! their host is busy. Their batches leave with the heartbeats, which wake all members anyway.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryRange, Event, Index, NodeId, Time, quorum};
+use consensus_api::{Engine, EntryRange, Event, Index, NodeId, Time, Timing, quorum};
 
 use crate::replica::Replica;
 use crate::replica::outputs::OutgoingFrame;
 
-/// So many answers of a quorum within [`RUN_TIME`] begin a spell of thrift.
-const RUN_QUORUMS: u32 = 16;
-const RUN_TIME: Duration = Duration::from_millis(64);
-/// After a spell all followers get each message at once again, which shows who is the quickest now.
-const SPELL: Duration = Duration::from_millis(500);
-/// How long a message waits at most. It is also what a request loses if one of the quickest followers fails.
-const DELAY_MAX: Duration = Duration::from_millis(8);
 /// A larger entry is worth a frame of its own, and its memory is shared instead of copied.
 const ENTRY_BYTES_MAX: usize = 32 << 10;
 /// So many bytes wait at most.
@@ -29,6 +25,34 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 const SUSPENSION: Duration = Duration::from_millis(100);
 /// After a spell in which the quickest followers were never enough, the pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// When a leader is thrifty, and how much.
+#[derive(Clone, Copy, Debug)]
+struct Pace {
+    /// So many answers of a quorum within `run_time` begin a spell of thrift.
+    run_quorums: u32,
+    run_time: Duration,
+    /// After a spell all followers get each message at once again, which shows who is the quickest now.
+    spell: Duration,
+    /// How long a message waits at most.
+    delay_max: Duration,
+}
+
+impl Pace {
+    /// Of a node by itself.
+    const ALONE: Self = Self {
+        run_quorums: 16,
+        run_time: Duration::from_millis(64),
+        spell: Duration::from_millis(500),
+        delay_max: Duration::from_millis(8),
+    };
+
+    /// Of a group on a busy host. The next heartbeat comes before the longest delay is over, so that a batch sets no timer.
+    fn hosted(timing: Timing) -> Self {
+        let delay_max = timing.heartbeat.max(timing.election_timeout_min / 4);
+        Self { run_quorums: 2, run_time: timing.heartbeat, spell: delay_max * 16, delay_max }
+    }
+}
 
 /// What a quorum has answered.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -62,6 +86,8 @@ pub(crate) struct Surplus {
     frames: Vec<OutgoingFrame>,
     /// Entries up to here have waited already.
     released: Index,
+    /// A batch has left since the host last asked.
+    has_sent: bool,
 }
 
 /// What is known of the messages that wait.
@@ -81,6 +107,11 @@ impl Surplus {
         self.batch.map_or(Time::MAX, |batch| batch.due)
     }
 
+    /// Whether no message waits.
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.batch.is_none()
+    }
+
     /// So many bytes more are part of the batch, if there is one.
     pub(crate) fn grow(&mut self, now: Time, bytes: usize) {
         if let Some(batch) = &mut self.batch {
@@ -91,16 +122,20 @@ impl Surplus {
         }
     }
 
-    /// A follower has clients, who wait until it has applied. All followers get their messages at once, for a while.
+    /// All followers get their messages at once, for a while: one has clients, who wait until it has applied, or is unreachable.
     pub(crate) fn suspend(&mut self, now: Time) {
         (self.spell_ends, self.counts_from) = (now, now + self.pause.max(SUSPENSION));
+        self.hurry(now);
+    }
+
+    fn hurry(&mut self, now: Time) {
         if let Some(batch) = &mut self.batch {
             batch.due = now;
         }
     }
 
     /// Counts the answer of a quorum. Returns whether it completes a run.
-    fn completes_run(&mut self, now: Time, answered: Answered) -> bool {
+    fn completes_run(&mut self, (now, pace): (Time, Pace), answered: Answered) -> bool {
         self.answered = answered;
         if let Some(batch) = &mut self.batch {
             batch.has_quorum = true;
@@ -109,17 +144,18 @@ impl Surplus {
             return false;
         }
         let (began, quorums) = self.run;
-        self.run = if now.since(began) <= RUN_TIME { (began, quorums + 1) } else { (now, 1) };
-        self.run.1 >= RUN_QUORUMS
+        self.run = if now.since(began) <= pace.run_time { (began, quorums + 1) } else { (now, 1) };
+        self.run.1 >= pace.run_quorums
     }
 
     /// Begins a spell. These are the voting followers, the quickest first.
-    fn begin_spell(&mut self, now: Time, mut followers: Vec<NodeId>) {
+    fn begin_spell(&mut self, (now, pace): (Time, Pace), mut followers: Vec<NodeId>) {
         followers.drain(..quorum::majority(followers.len() + 1) - 1);
         self.followers = followers;
-        self.spell_ends = now + SPELL;
+        self.hurry(now); // what waits may be for a follower that is now among the quickest
+        self.spell_ends = now + pace.spell;
         // By then the last batch is acknowledged, so that all followers compete on equal terms.
-        (self.counts_from, self.run) = (self.spell_ends + 2 * DELAY_MAX, (now, 0));
+        (self.counts_from, self.run) = (self.spell_ends + 2 * pace.delay_max, (now, 0));
     }
 
     #[inline]
@@ -127,16 +163,27 @@ impl Surplus {
         now < self.spell_ends && self.followers.contains(&follower)
     }
 
-    fn batch(&mut self, now: Time) -> &mut Batch {
-        self.batch.get_or_insert(Batch { due: now + DELAY_MAX, bytes: 0, first: None, has_quorum: false })
+    fn batch(&mut self, (now, pace): (Time, Pace)) -> &mut Batch {
+        self.batch.get_or_insert(Batch {
+            due: now + pace.delay_max,
+            bytes: 0,
+            first: None,
+            has_quorum: false,
+        })
     }
 
     /// Lets the newest entry wait for a follower that has all before it. Returns whether it does.
-    fn hold_entry(&mut self, now: Time, follower: NodeId, index: Index, bytes: usize) -> bool {
+    fn hold_entry(
+        &mut self,
+        (now, pace): (Time, Pace),
+        follower: NodeId,
+        index: Index,
+        bytes: usize,
+    ) -> bool {
         if index <= self.released || bytes > ENTRY_BYTES_MAX {
             return false;
         }
-        if let first @ None = &mut self.batch(now).first {
+        if let first @ None = &mut self.batch((now, pace)).first {
             *first = Some(index);
             self.grow(now, bytes);
         }
@@ -146,22 +193,22 @@ impl Surplus {
         true
     }
 
-    fn hold_frame(&mut self, now: Time, frame: OutgoingFrame) {
-        self.batch(now);
+    fn hold_frame(&mut self, (now, pace): (Time, Pace), frame: OutgoingFrame) {
+        self.batch((now, pace));
         self.grow(now, frame.frame.len());
         self.frames.push(frame);
     }
 
     /// Ends the wait of the batch, with the entries up to `last`. If it has waited in full and the quickest followers were not enough,
     /// the spell ends.
-    fn release(&mut self, now: Time, commit: Index, last: Index) {
+    fn release(&mut self, (now, pace): (Time, Pace), commit: Index, last: Index) {
         let Some(batch) = self.batch.take() else { return };
-        self.released = last;
+        (self.released, self.has_sent) = (last, true);
         if batch.first.map_or(batch.has_quorum, |first| commit >= first) {
             self.pause = Duration::ZERO;
         } else if batch.bytes < BATCH_BYTES_MAX && now < self.spell_ends {
             (self.spell_ends, self.counts_from) = (now, now + self.pause);
-            self.pause = (self.pause * 2).clamp(RUN_TIME, PAUSE_MAX);
+            self.pause = (self.pause * 2).max(pace.run_time).min(PAUSE_MAX);
         }
     }
 }
@@ -178,22 +225,40 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.surplus.is_log_instant = !self.is_writing();
     }
 
-    /// A quorum has answered. The groups of a host share their packets and syncs, so they have nothing to save.
+    /// Whether a batch has left since the last call.
+    pub(crate) fn has_served_surplus(&mut self) -> bool {
+        std::mem::take(&mut self.cx.surplus.has_sent)
+    }
+
+    #[inline]
+    fn pace(&self) -> (Time, Pace) {
+        (self.cx.now, if self.cx.is_hosted { Pace::hosted(self.cx.options.timing) } else { Pace::ALONE })
+    }
+
+    /// A quorum has answered. On a host only entries count, and only while it is busy.
     #[inline]
     pub(super) fn count_quorum(&mut self, answered: Answered) {
         if E::CAPABILITIES.leader
             && self.cx.leads()
             && self.cx.is_thrifty
-            && !self.cx.is_hosted
-            && self.cx.surplus.completes_run(self.cx.now, answered)
+            && (!self.cx.is_hosted || self.cx.economy.is_on && answered == Answered::Entries)
+            && (self.cx.surplus.completes_run(self.pace(), answered) || self.is_overtaken())
         {
             self.choose_surplus();
         }
     }
 
-    /// The quickest followers are those whose logs are ahead; for reads, the one whose answer has just completed the quorum.
+    /// Whether a follower that got its batch has completed the quorum. On a host, another wait would cost another heartbeat.
+    #[inline]
+    fn is_overtaken(&self) -> bool {
+        self.cx.is_hosted && self.cx.surplus.sender.is_some_and(|sender| self.is_surplus(sender))
+    }
+
+    /// The quickest followers are those whose logs are ahead; for reads, the one whose answer has just completed the quorum. Among equals
+    /// the next members after this one come first, so that the leaders of many groups do not all choose the same host.
     #[cold]
     fn choose_surplus(&mut self) {
+        let (pace, me) = (self.pace(), self.cx.identity.node);
         let (engine, surplus, mut followers) = (&self.engine, &mut self.cx.surplus, Vec::new());
         engine.progress(&mut followers);
         followers.retain(|follower| engine.membership().is_voter(follower.peer));
@@ -202,16 +267,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         followers.sort_by_key(|follower| {
-            let has_confirmed = surplus.answered == Answered::Reads && Some(follower.peer) == surplus.sender;
-            Reverse((has_confirmed, follower.matched))
+            let has_confirmed = Some(follower.peer) == surplus.sender;
+            (Reverse((has_confirmed, follower.matched)), follower.peer.0.wrapping_sub(me.0))
         });
-        surplus.begin_spell(self.cx.now, followers.iter().map(|follower| follower.peer).collect());
+        surplus.begin_spell(pace, followers.iter().map(|follower| follower.peer).collect());
     }
 
     /// Whether messages to this member may wait. None does while members change or leadership is transferred.
     #[inline]
     fn is_surplus(&self, member: NodeId) -> bool {
-        self.cx.surplus.includes(self.cx.now, member) && self.cx.leads() && self.members.is_steady()
+        let Self { cx, members, .. } = self;
+        cx.surplus.includes(cx.now, member)
+            && cx.leads()
+            && members.is_steady()
+            && (!cx.is_hosted || cx.economy.is_on)
     }
 
     /// Whether these entries wait, to be sent with later ones. A follower that lacks more than the newest entry gets them at once.
@@ -221,7 +290,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return false;
         }
         let Some(entry) = self.log.cache.get(range.first) else { return false };
-        self.cx.surplus.hold_entry(self.cx.now, to, entry.index, entry.record_len())
+        self.cx.surplus.hold_entry(self.pace(), to, entry.index, entry.record_len())
     }
 
     /// Lets the frame wait that the engine has just sent to this member, if it probably asks for a round of reads.
@@ -231,15 +300,29 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.is_surplus(to)
             && let Some(frame) = self.cx.frames.pop()
         {
-            self.cx.surplus.hold_frame(self.cx.now, frame);
+            self.cx.surplus.hold_frame(self.pace(), frame);
+        }
+    }
+
+    /// Ends the wait if it is due, or if a group of a host has just sent its heartbeats.
+    #[inline]
+    pub(super) fn serve_surplus(&mut self, has_ticked: bool) {
+        if self
+            .cx
+            .surplus
+            .batch
+            .is_some_and(|batch| self.cx.now >= batch.due || has_ticked && self.cx.is_hosted)
+        {
+            self.send_to_surplus();
         }
     }
 
     /// Sends the frames that have waited, and has the engine request the entries again.
     #[cold]
     pub(super) fn send_to_surplus(&mut self) {
+        let pace = self.pace();
         let Self { cx, log, .. } = self;
-        cx.surplus.release(cx.now, log.commit, cx.standing.last);
+        cx.surplus.release(pace, log.commit, cx.standing.last);
         cx.frames.append(&mut cx.surplus.frames);
         for to in std::mem::take(&mut cx.surplus.waiting) {
             self.step(Event::Loaded { to });

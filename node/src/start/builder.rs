@@ -50,6 +50,7 @@ pub struct NoStorage;
 pub struct NoTransport;
 
 /// A node that is yet to be started. See [`Node::builder`].
+#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Builder<S, D, E, L, T> {
     cluster: String,
     node: NodeId,

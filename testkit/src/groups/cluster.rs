@@ -74,6 +74,11 @@ impl<E: Engine> Cluster<E> {
         leaders.max_by_key(|(_, it)| it.generation).map(|(node, _)| *node)
     }
 
+    /// The commands in the state of each replica when it last applied one. Unlike a status, this never lags.
+    pub fn applied(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, usize> {
+        self.record.lock().group(group.into()).applied.clone()
+    }
+
     /// The status of a replica, if it runs.
     pub fn status(&self, node: impl Into<NodeId>, group: impl Into<GroupId>) -> Option<Status> {
         Some(self.simulation.app(node)?.replica(group.into())?.status())
@@ -110,6 +115,22 @@ impl<E: Engine> Cluster<E> {
         self.simulation.spawn(node, move |service, process| async move {
             let began = process.now();
             service.write(group, 0).await.map(|()| process.now().saturating_sub(began))
+        })
+    }
+
+    /// Begins a client that makes so many writes at a replica, each as soon as the last is answered.
+    pub fn write_in_a_row(
+        &mut self,
+        node: impl Into<NodeId>,
+        group: impl Into<GroupId>,
+        writes: usize,
+    ) -> Task<Result<(), Error>> {
+        let group = group.into();
+        self.simulation.spawn(node, move |service, _| async move {
+            for _ in 0..writes {
+                service.write(group, 0).await?;
+            }
+            Ok(())
         })
     }
 

@@ -28,6 +28,7 @@ impl StateMachine for Machine {
         let response = self.ledger.apply(at, command);
         let is_durable = self.accounts.lock().holds(group, at.index);
         let mut record = self.record.lock();
+        record.group(group).applied.insert(node, self.ledger.applied.len());
         let breaches = record.group(group).history.check_apply((group, node), number, &self.ledger);
         let early =
             || (Law::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));

@@ -34,6 +34,8 @@ pub(super) struct Group {
     /// The hosts that are to run a replica.
     pub(super) places: BTreeMap<NodeId, Place>,
     pub(super) history: History,
+    /// The commands in the state of each replica when it last applied one.
+    pub(super) applied: BTreeMap<NodeId, usize>,
     /// When a request was last made or answered.
     pub(super) busy_at: Duration,
     /// An operator is changing its members.

@@ -1,0 +1,145 @@
+//! Hosts that are busy, and so spare their groups' turns. The storms of `seeds.rs` have too few requests for that.
+
+use std::time::Duration;
+
+use quorate::{Engine, Error, NodeId};
+use testkit::groups::{Cluster, Plan};
+use testkit::hosts::{Fault, Task};
+
+use crate::incidents::{HEARTBEAT, QUICK, TIMEOUT, await_rest, start, start_roomy};
+
+const GROUPS: u32 = 18;
+/// Between two writes to a group. A host then sends and gets some 3,000 frames with entries in a second.
+const GAP: Duration = Duration::from_millis(5);
+
+type Write = Task<Result<Duration, Error>>;
+
+/// Writes at the leader of each group that has one, again and again.
+fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration) -> Vec<Write> {
+    let (end, mut writes) = (cluster.simulation.now() + duration, Vec::new());
+    while cluster.simulation.now() < end {
+        for group in groups {
+            writes.extend(cluster.leader(*group).map(|leader| cluster.write(leader, *group)));
+        }
+        cluster.run_for(GAP);
+    }
+    writes
+}
+
+/// How long the slowest takes. All must succeed.
+fn slowest<E: Engine>(cluster: &mut Cluster<E>, writes: &[Write]) -> Duration {
+    cluster.run_until(TIMEOUT, |_| writes.iter().all(Task::is_over));
+    writes.iter().map(|write| write.take().unwrap().unwrap()).max().unwrap()
+}
+
+fn all() -> Vec<u32> {
+    (1..=GROUPS).collect()
+}
+
+/// The followers of a group that are more than twelve commands behind at some time within a heartbeat or two, while all groups write.
+fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, NodeId)> {
+    let (mut found, mut writes) = (Vec::new(), Vec::new());
+    for _ in 0..10 {
+        writes.extend(load(cluster, groups, HEARTBEAT / 5));
+        for group in groups {
+            let applied = cluster.applied(*group);
+            let most = applied.values().max().unwrap();
+            let behind = applied.iter().filter(|(_, commands)| most - *commands > 12);
+            found.extend(behind.map(|(node, _)| (*group, *node)));
+        }
+    }
+    assert!(slowest(cluster, &writes) < QUICK, "{}", cluster.simulation.journal());
+    found.sort();
+    found.dedup();
+    found
+}
+
+fn resting<E: Engine>(seed: u64) -> Cluster<E> {
+    let mut cluster = start_roomy(Plan::quiet(seed, 3, GROUPS));
+    await_rest(&mut cluster, 3 * GROUPS as usize);
+    cluster
+}
+
+/// Busy hosts, and each group's follower that gets its entries late.
+fn thrifty<E: Engine>(seed: u64) -> (Cluster<E>, Vec<(u32, NodeId)>) {
+    let mut cluster = resting::<E>(seed);
+    load(&mut cluster, &all(), 3 * HEARTBEAT);
+    let surplus = laggards(&mut cluster, &all());
+    assert!(surplus.iter().map(|(group, _)| *group).eq(all()), "one in each group: {surplus:?}");
+    (cluster, surplus)
+}
+
+fn one_follower_gets_its_entries_late_and_has_all_when_the_writes_end<E: Engine>() {
+    let (mut cluster, _) = thrifty::<E>(1);
+    cluster.run_for(4 * HEARTBEAT);
+    for group in all() {
+        let applied: Vec<_> = cluster.applied(group).into_values().collect();
+        assert_eq!(applied, [applied[0]; 3], "group {group}");
+    }
+    await_rest(&mut cluster, 3 * GROUPS as usize);
+    cluster.finish();
+}
+
+fn on_hosts_with_few_groups_at_work_no_follower_lags<E: Engine>() {
+    let mut cluster = resting::<E>(2);
+    load(&mut cluster, &[1, 2], 3 * HEARTBEAT);
+    assert_eq!(laggards(&mut cluster, &[1, 2]), []);
+}
+
+/// The groups that host 3 does not lead, if some of them rely on it.
+fn led_by_others<E: Engine>(cluster: &Cluster<E>, surplus: &[(u32, NodeId)]) -> Vec<u32> {
+    let led: Vec<_> = surplus.iter().filter(|(group, _)| cluster.leader(*group) != Some(NodeId(3))).collect();
+    assert!(led.iter().any(|(_, node)| *node != NodeId(3)), "no quorum has host 3: {surplus:?}");
+    led.into_iter().map(|(group, _)| *group).collect()
+}
+
+fn if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more<E: Engine>() {
+    let (mut cluster, surplus) = thrifty::<E>(3);
+    let groups = led_by_others(&cluster, &surplus);
+    cluster.simulation.pause(3);
+    let first = load(&mut cluster, &groups, 4 * HEARTBEAT);
+    let later = load(&mut cluster, &groups, 4 * HEARTBEAT);
+    let waited = slowest(&mut cluster, &first);
+    assert!((QUICK..HEARTBEAT + QUICK).contains(&waited), "{waited:?}");
+    assert!(slowest(&mut cluster, &later) < QUICK, "{}", cluster.simulation.journal());
+}
+
+fn the_clients_of_a_group_come_to_share_each_entry<E: Engine>() {
+    const WRITES: u64 = 40;
+    let mut cluster = resting::<E>(4);
+    let (leader, others) = (cluster.leader(1).unwrap(), &all()[1..]);
+    let before = cluster.status(leader, 1).unwrap().last;
+    load(&mut cluster, others, 3 * HEARTBEAT);
+    let mut clients = Vec::new();
+    for _ in 0..4 {
+        clients.push(cluster.write_in_a_row(leader, 1, WRITES as usize));
+        load(&mut cluster, others, GAP);
+    }
+    while !clients.iter().all(Task::is_over) {
+        load(&mut cluster, others, HEARTBEAT);
+    }
+    assert!(clients.iter().all(|client| client.take() == Some(Ok(()))));
+    cluster.run_for(TIMEOUT);
+    let entries = cluster.status(leader, 1).unwrap().last.since(before);
+    assert!((WRITES..WRITES * 5 / 4).contains(&entries), "{entries}");
+}
+
+fn every_law_holds_on_busy_hosts_under_each_fault<E: Engine>() {
+    for (seed, fault) in (0..).zip(Fault::ALL) {
+        let start = if seed % 2 == 0 { start_roomy::<E> } else { start };
+        let mut cluster = start(Plan::quiet(seed, 3, GROUPS));
+        await_rest(&mut cluster, 3 * GROUPS as usize);
+        load(&mut cluster, &all(), 4 * HEARTBEAT);
+        cluster.simulation.inject_for(1 + seed % 3, fault, TIMEOUT);
+        load(&mut cluster, &all(), TIMEOUT + 5 * HEARTBEAT);
+        cluster.finish();
+    }
+}
+
+with_leaders! {
+    one_follower_gets_its_entries_late_and_has_all_when_the_writes_end,
+    on_hosts_with_few_groups_at_work_no_follower_lags,
+    if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
+    the_clients_of_a_group_come_to_share_each_entry,
+    #[ignore = "takes long"] every_law_holds_on_busy_hosts_under_each_fault,
+}
