@@ -85,6 +85,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Appends to `out` what a leader knows of each other member. A follower appends nothing.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
+    /// How many voters must hold an entry before it is committed; a majority by default. A thrifty leader sends to so many at once, itself
+    /// included.
+    fn commit_quorum(&self) -> usize {
+        crate::quorum::majority(self.membership().voters().len())
+    }
+
     /// Whether `member` has answered this leader within the shortest election timeout. `None` if this node does not lead, or has not led
     /// or been awake for that long. The node refuses a change of members that would leave too few reachable ones. By default all are reachable, and
     /// nothing is refused.

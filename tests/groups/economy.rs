@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, Error, NodeId};
+use quorate::{Engine, Error, NodeId, ReadLevel};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 
@@ -104,6 +104,15 @@ fn if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more<E
     assert!(slowest(&mut cluster, &later) < QUICK, "{}", cluster.simulation.journal());
 }
 
+fn a_read_at_a_follower_whose_entries_wait_is_quick<E: Engine>() {
+    let (mut cluster, surplus) = thrifty::<E>(5);
+    // No further write wakes the leaders.
+    let reads: Vec<_> =
+        surplus.iter().map(|(group, node)| cluster.read(*node, *group, ReadLevel::Linearizable)).collect();
+    cluster.run_for(QUICK);
+    assert!(reads.iter().all(|read| read.take() == Some(Ok(()))));
+}
+
 fn the_clients_of_a_group_come_to_share_each_entry<E: Engine>() {
     const WRITES: u64 = 40;
     let mut cluster = resting::<E>(4);
@@ -140,6 +149,7 @@ with_leaders! {
     one_follower_gets_its_entries_late_and_has_all_when_the_writes_end,
     on_hosts_with_few_groups_at_work_no_follower_lags,
     if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
+    a_read_at_a_follower_whose_entries_wait_is_quick,
     the_clients_of_a_group_come_to_share_each_entry,
     #[ignore = "takes long"] every_law_holds_on_busy_hosts_under_each_fault,
 }

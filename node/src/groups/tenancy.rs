@@ -166,7 +166,7 @@ impl Tenancy {
         } else if !has_sent_batch {
             return;
         }
-        if self.leads && replica.is_economising() && commit == last && replica.is_quiet() {
+        if self.leads && replica.is_economising() && commit == last && replica.needs_no_answer() {
             self.is_unhurried = true;
             let followers = replica.engine().membership().voters().len().max(1) - 1;
             self.claim.0.mailbox.set_unhurried(followers / 2 + if has_sent_batch { followers } else { 0 });

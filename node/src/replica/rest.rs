@@ -130,6 +130,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.economy.is_on
     }
 
+    /// Whether no request waits for an answer of another member, be it a follower's read or an operator's request.
+    pub(crate) fn needs_no_answer(&self) -> bool {
+        self.is_quiet() && self.requests.reads.is_idle() && self.members.is_steady()
+    }
+
     /// Whether this leader has news that must not wait for its next entry or heartbeat.
     pub(crate) fn has_urgent_news(&self) -> bool {
         let Context { economy, now, .. } = &self.cx;

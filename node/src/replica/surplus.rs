@@ -12,7 +12,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryRange, Event, Index, NodeId, Time, Timing, quorum};
+use consensus_api::{Engine, EntryRange, Event, Index, NodeId, Time, Timing};
 
 use crate::replica::Replica;
 use crate::replica::outputs::OutgoingFrame;
@@ -93,6 +93,7 @@ pub(crate) struct Surplus {
 /// What is known of the messages that wait.
 #[derive(Clone, Copy, Debug)]
 struct Batch {
+    began: Time,
     due: Time,
     bytes: usize,
     /// The first entry among them.
@@ -148,9 +149,8 @@ impl Surplus {
         self.run.1 >= pace.run_quorums
     }
 
-    /// Begins a spell. These are the voting followers, the quickest first.
-    fn begin_spell(&mut self, (now, pace): (Time, Pace), mut followers: Vec<NodeId>) {
-        followers.drain(..quorum::majority(followers.len() + 1) - 1);
+    /// Begins a spell. These followers are not needed.
+    fn begin_spell(&mut self, (now, pace): (Time, Pace), followers: Vec<NodeId>) {
         self.followers = followers;
         self.hurry(now); // what waits may be for a follower that is now among the quickest
         self.spell_ends = now + pace.spell;
@@ -165,6 +165,7 @@ impl Surplus {
 
     fn batch(&mut self, (now, pace): (Time, Pace)) -> &mut Batch {
         self.batch.get_or_insert(Batch {
+            began: now,
             due: now + pace.delay_max,
             bytes: 0,
             first: None,
@@ -199,14 +200,14 @@ impl Surplus {
         self.frames.push(frame);
     }
 
-    /// Ends the wait of the batch, with the entries up to `last`. If it has waited in full and the quickest followers were not enough,
+    /// Ends the wait of the batch, with the entries up to `last`. If it has waited long enough to tell, and the quickest followers were not enough,
     /// the spell ends.
     fn release(&mut self, (now, pace): (Time, Pace), commit: Index, last: Index) {
         let Some(batch) = self.batch.take() else { return };
         (self.released, self.has_sent) = (last, true);
         if batch.first.map_or(batch.has_quorum, |first| commit >= first) {
             self.pause = Duration::ZERO;
-        } else if batch.bytes < BATCH_BYTES_MAX && now < self.spell_ends {
+        } else if now < self.spell_ends && now.since(batch.began) >= pace.delay_max.min(pace.run_time / 2) {
             (self.spell_ends, self.counts_from) = (now, now + self.pause);
             self.pause = (self.pause * 2).max(pace.run_time).min(PAUSE_MAX);
         }
@@ -270,7 +271,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let has_confirmed = Some(follower.peer) == surplus.sender;
             (Reverse((has_confirmed, follower.matched)), follower.peer.0.wrapping_sub(me.0))
         });
-        surplus.begin_spell(pace, followers.iter().map(|follower| follower.peer).collect());
+        // Even a leader that commits alone keeps one follower up to date.
+        let needed = engine.commit_quorum().max(2) - 1;
+        surplus.begin_spell(pace, followers.iter().skip(needed).map(|follower| follower.peer).collect());
     }
 
     /// Whether messages to this member may wait. None does while members change or leadership is transferred.
@@ -304,14 +307,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Ends the wait if it is due, or if a group of a host has just sent its heartbeats.
+    /// Ends the wait if it is due, a group of a host has just sent its heartbeats, the members are about to change, or the cache could
+    /// drop the entries.
     #[inline]
     pub(super) fn serve_surplus(&mut self, has_ticked: bool) {
-        if self
-            .cx
-            .surplus
-            .batch
-            .is_some_and(|batch| self.cx.now >= batch.due || has_ticked && self.cx.is_hosted)
+        if let Some(batch) = &self.cx.surplus.batch
+            && (self.cx.now >= batch.due
+                || has_ticked && self.cx.is_hosted
+                || !self.members.is_steady()
+                || batch.bytes > self.log.cache.bytes_max() / 2)
         {
             self.send_to_surplus();
         }

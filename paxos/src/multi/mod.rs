@@ -45,7 +45,7 @@ use self::watermark::Watermark;
 use crate::acceptor::Acceptor;
 use crate::chosen::{Learner, Supplies};
 use crate::log::Ballots as _;
-use crate::quorum::Quorums;
+use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::Mismatched;
 
 /// The Multi-Paxos engine. See the [crate's page](crate).
@@ -242,6 +242,10 @@ impl Engine for MultiPaxos {
         }
         let peer = leading.peer(member)?;
         self.timers.hears_replica(peer.answered.0, peer.contact.0)
+    }
+
+    fn commit_quorum(&self) -> usize {
+        self.quorums.size(Phase::Two, self.membership().voters().len())
     }
 
     fn may_rest(&self) -> bool {

@@ -333,10 +333,12 @@ impl MultiPaxos {
         }
         leading.reads.was_asked(leading.reads.newest());
         let info = leading.info(self.commit, self.acceptor.sizes());
-        let message = Message { ballot: leading.ballot, body: Body::Heartbeat(info) };
         for peer in &mut leading.peers {
-            peer.commit_sent = info.commit;
-            effects.send(peer.id, After::Now, message);
+            // A peer that hears of chosen slots whose proposals are yet to leave takes them for lost, and asks for them.
+            let commit = if peer.filling { info.commit.min(peer.next.prev()) } else { info.commit };
+            peer.commit_sent = commit;
+            let body = Body::Heartbeat(LeaderInfo { commit, ..info });
+            effects.send(peer.id, After::Now, Message { ballot: leading.ballot, body });
         }
     }
 

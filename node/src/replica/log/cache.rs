@@ -19,6 +19,10 @@ impl Cache {
         Self { slots: VecDeque::new(), base: Index(1), bytes: 0, bytes_max }
     }
 
+    pub(crate) const fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
