@@ -113,6 +113,15 @@ fn a_read_at_a_follower_whose_entries_wait_is_quick<E: Engine>() {
     assert!(reads.iter().all(|read| read.take() == Some(Ok(()))));
 }
 
+fn a_compaction_takes_no_entries_away_that_wait_for_a_follower<E: Engine>() {
+    let mut cluster = start::<E>(Plan::quiet(6, 3, GROUPS));
+    await_rest(&mut cluster, 3 * GROUPS as usize);
+    load(&mut cluster, &all(), 8 * HEARTBEAT);
+    cluster.run_for(TIMEOUT);
+    assert!(cluster.count("compactions that a storage asked for") > 0);
+    assert_eq!(cluster.count("snapshots restored"), 0);
+}
+
 fn the_clients_of_a_group_come_to_share_each_entry<E: Engine>() {
     const WRITES: u64 = 40;
     let mut cluster = resting::<E>(4);
@@ -150,6 +159,7 @@ with_leaders! {
     on_hosts_with_few_groups_at_work_no_follower_lags,
     if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
     a_read_at_a_follower_whose_entries_wait_is_quick,
+    a_compaction_takes_no_entries_away_that_wait_for_a_follower,
     the_clients_of_a_group_come_to_share_each_entry,
     #[ignore = "takes long"] every_law_holds_on_busy_hosts_under_each_fault,
 }

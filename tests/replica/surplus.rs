@@ -101,18 +101,6 @@ pub(crate) fn if_its_connection_is_lost_no_write_waits<E: Engine>() {
     assert!(write(&mut trio, leader, 100, GAP), "{}", E::NAME);
 }
 
-/// The first snapshot keeps no log behind it.
-pub(crate) fn a_snapshot_takes_no_entries_away_that_wait_for_a_follower<E: Engine>() {
-    let (mut trio, leader, surplus) = thrifty::<E>();
-    assert!(write(&mut trio, leader, 100, GAP), "{}", E::NAME);
-    trio.replica_mut(leader).take_snapshot(0);
-    wait(&mut trio, Duration::ZERO);
-    assert!(trio.disk(leader).snapshot.is_some(), "{}", E::NAME);
-    trio.pass(Duration::from_secs(1));
-    assert_eq!(trio.applied(surplus), trio.applied(leader), "{}", E::NAME);
-    assert_eq!(trio.replica(surplus).restored, 0, "{}", E::NAME);
-}
-
 pub(crate) fn a_follower_with_clients_gets_each_entry_at_once<E: Engine>() {
     let (mut trio, leader, surplus) = thrifty::<E>();
     assert!(write(&mut trio, surplus, 100, GAP), "{}", E::NAME);

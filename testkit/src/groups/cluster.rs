@@ -79,6 +79,11 @@ impl<E: Engine> Cluster<E> {
         self.record.lock().group(group.into()).applied.clone()
     }
 
+    /// How often a kind of event has occurred, by its name in [`Report::counts`](super::Report::counts).
+    pub fn count(&self, what: &str) -> u64 {
+        self.record.lock().counts.get(what).copied().unwrap_or(0)
+    }
+
     /// The status of a replica, if it runs.
     pub fn status(&self, node: impl Into<NodeId>, group: impl Into<GroupId>) -> Option<Status> {
         Some(self.simulation.app(node)?.replica(group.into())?.status())
