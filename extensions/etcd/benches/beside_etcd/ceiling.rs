@@ -3,8 +3,9 @@
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
+use std::io;
 use std::pin::pin;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use crate::client::{VALUE, WATCHERS};
+use crate::majority::Majority;
 use crate::outbox::Outbox;
 use crate::{Failure, process};
 
@@ -38,8 +40,15 @@ const HEADER: ResponseHeader =
 /// How many puts were answered.
 static PUTS: LazyLock<watch::Sender<usize>> = LazyLock::new(watch::Sender::default);
 
+/// What stores the values of puts before they are answered, if anything does.
+fn majority() -> MutexGuard<'static, Option<Majority>> {
+    static MAJORITY: Mutex<Option<Majority>> = Mutex::new(None);
+    MAJORITY.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Tells its port, and serves until the benchmark ends.
-pub async fn serve() -> Result<(), Failure> {
+pub async fn serve(storage: Option<Majority>) -> Result<(), Failure> {
+    *majority() = storage;
     let (listener, mut orders) = (TcpListener::bind("127.0.0.1:0").await?, process::orders());
     process::answer(listener.local_addr()?.port());
     loop {
@@ -62,13 +71,14 @@ async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
     if request.uri().path().ends_with("/Watch") {
         return Ok(watch(request));
     }
-    let put = |_: PutRequest| {
+    let put = |put: PutRequest| {
+        majority().as_mut().map_or(Ok(()), |majority| majority.store(&put.value))?;
         PUTS.send_modify(|puts| *puts += 1);
-        PutResponse { header: Some(HEADER), prev_kv: None }
+        Ok(PutResponse { header: Some(HEADER), prev_kv: None })
     };
     let get = |get: RangeRequest| {
         let pair = KeyValue { key: get.key, value: Bytes::from_static(VALUE), ..KeyValue::default() };
-        RangeResponse { header: Some(HEADER), kvs: vec![pair], more: false, count: 1 }
+        Ok(RangeResponse { header: Some(HEADER), kvs: vec![pair], more: false, count: 1 })
     };
     Ok(if request.uri().path().ends_with("/Put") {
         Grpc::new(ProstCodec::default()).unary(AtOnce(put), request).await
@@ -113,8 +123,8 @@ fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
     response
 }
 
-/// A method that waits for nothing.
-struct AtOnce<Q, A>(fn(Q) -> A);
+/// A method that awaits nothing.
+struct AtOnce<Q, A>(fn(Q) -> io::Result<A>);
 
 impl<Q, A> Service<Request<Q>> for AtOnce<Q, A> {
     type Response = Response<A>;
@@ -126,6 +136,6 @@ impl<Q, A> Service<Request<Q>> for AtOnce<Q, A> {
     }
 
     fn call(&mut self, request: Request<Q>) -> Self::Future {
-        ready(Ok(Response::new(self.0(request.into_inner()))))
+        ready(self.0(request.into_inner()).map(Response::new).map_err(Status::from))
     }
 }

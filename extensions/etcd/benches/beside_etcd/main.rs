@@ -4,7 +4,7 @@
 //! cargo bench -p quorate-etcd --profile release     the program as `cargo install` builds it
 //!     -- --etcd PROGRAM           etcd; if there is none, its column is left out
 //!        --engine raft            of our members
-//!        --only requests          or watchers, or list
+//!        --only requests          or latency, watchers, list
 //!        --rounds 5 --seconds 2   of each row of requests
 //!        --clients 1,64,256
 //!        --watchers 1000 --puts 1000 --keys 1000000
@@ -20,6 +20,7 @@ mod list;
 #[allow(dead_code, reason = "shared with other benchmarks")]
 #[path = "../../../../benches/shared/load.rs"]
 mod load;
+mod majority;
 #[path = "../../../../benches/shared/median.rs"]
 mod median;
 #[path = "../../src/outbox.rs"]
@@ -34,12 +35,14 @@ mod rounds;
 mod servers;
 mod watchers;
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, thread};
 
 use tokio::runtime::{Builder, Runtime};
 
+use majority::Majority;
 use servers::{Program, Servers};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -131,12 +134,18 @@ fn machine() -> Result<String, Failure> {
 }
 
 fn main() -> Result<(), Failure> {
-    if process::arguments().is_some() {
-        return runtime()?.block_on(ceiling::serve());
+    if let Some(arguments) = process::arguments() {
+        let majority = match &arguments[..] {
+            [folder] => return Ok(majority::follow(Path::new(folder))?),
+            [folder, follower_port] => Some(Majority::with(follower_port, Path::new(folder))?),
+            _ => None,
+        };
+        return runtime()?.block_on(ceiling::serve(majority));
     }
     let (effort, only) = (Effort::read()?, told("--only"));
-    if only.as_ref().is_some_and(|only| !["requests", "watchers", "list"].contains(&only.as_str())) {
-        return Err("--only: write requests, watchers or list".into());
+    if only.as_ref().is_some_and(|only| !["requests", "latency", "watchers", "list"].contains(&only.as_str()))
+    {
+        return Err("--only: write requests, latency, watchers or list".into());
     }
     let is_chosen = |part: &str| only.as_ref().is_none_or(|only| only == part);
     println!("{}", machine()?);
@@ -150,6 +159,11 @@ fn main() -> Result<(), Failure> {
         if is_chosen("watchers") {
             watchers::measure(&all, &effort)?;
         }
+    }
+    if is_chosen("latency") {
+        let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
+        all.push(Servers::synced_ceiling()?);
+        requests::measure_lone_puts(&all, &effort)?;
     }
     if is_chosen("list") {
         list::measure(&programs, &effort)?;

@@ -32,29 +32,47 @@ fn key(turn: usize) -> String {
 
 /// Prints the table. Ours come first, and the ceiling last.
 pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
-    for servers in all {
+    begin(all)?;
+    for request in [Request::Put, Request::Get] {
+        effort.clients.iter().try_for_each(|clients| row(all, request, *clients, effort))?;
+    }
+    Ok(())
+}
+
+/// Like [`measure`], for the puts of one client alone.
+pub fn measure_lone_puts(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+    begin(all)?;
+    row(all, Request::Put, 1, effort)
+}
+
+/// Puts all keys, and begins the table.
+fn begin(all: &[Servers]) -> Result<(), Failure> {
+    for servers in all.iter().filter(|servers| !servers.is_ceiling()) {
         let fill =
             async { put_all(Client::many(&servers.leader().await?, 64).await?, KEYS, key, VALUE).await };
         runtime()?.block_on(fill)?;
     }
-    let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
     println!("\nPer second (p99 in ms; µs of processor time that all members take for one request):");
-    heading_with_ratios(&["requests", "clients"], &names);
-    for (request, name) in [(Request::Put, "puts"), (Request::Get, "linearizable gets")] {
-        for &clients in &effort.clients {
-            let mut costs = vec![Costs::default(); all.len()];
-            let rounds = Rounds::run(&names, effort.rounds, |it| {
-                let rate = runtime()?.block_on(ask(&all[it], request, clients, effort, &mut costs[it]))?;
-                all[it].settle(effort.settling_max).map(|()| rate)
-            })?;
-            print!("| {name} | {clients} |");
-            for (it, Costs { p99_ms, worked_us }) in costs.iter().enumerate() {
-                print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(worked_us));
-            }
-            (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
-            println!();
-        }
+    heading_with_ratios(&["requests", "clients"], &names(all));
+    Ok(())
+}
+
+fn names(all: &[Servers]) -> Vec<&'static str> {
+    all.iter().map(|servers| servers.name).collect()
+}
+
+fn row(all: &[Servers], request: Request, clients: usize, effort: &Effort) -> Result<(), Failure> {
+    let mut costs = vec![Costs::default(); all.len()];
+    let rounds = Rounds::run(&names(all), effort.rounds, |it| {
+        let rate = runtime()?.block_on(ask(&all[it], request, clients, effort, &mut costs[it]))?;
+        all[it].settle(effort.settling_max).map(|()| rate)
+    })?;
+    print!("| {} | {clients} |", if request == Request::Put { "puts" } else { "linearizable gets" });
+    for (it, Costs { p99_ms, worked_us }) in costs.iter().enumerate() {
+        print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(worked_us));
     }
+    (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
+    println!();
     Ok(())
 }
 

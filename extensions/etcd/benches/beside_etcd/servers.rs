@@ -28,12 +28,12 @@ pub struct Program {
     pub flag: String,
 }
 
-/// Three members, or the one server of the ceiling. They end with this.
+/// Three members, or the processes of a ceiling. They end with this.
 pub struct Servers {
     pub name: &'static str,
     urls: Vec<String>,
     members: Vec<Child>,
-    ceiling: Option<Process>,
+    ceiling: Vec<Process>,
     folder: TempDir,
 }
 
@@ -45,7 +45,8 @@ impl Servers {
     pub fn cluster(program: &Program) -> Result<Self, Failure> {
         let (urls, peers) = (free_ports::<3>().map(url), free_ports::<3>().map(url));
         let (name, folder) = (program.name, TempDir::new()?);
-        let mut cluster = Self { name, urls: urls.to_vec(), members: Vec::new(), ceiling: None, folder };
+        let mut cluster =
+            Self { name, urls: urls.to_vec(), members: Vec::new(), ceiling: Vec::new(), folder };
         for (id, (url, peer)) in urls.iter().zip(&peers).enumerate() {
             let data = cluster.folder.path().join(format!("n{id}"));
             let mut command = Command::new(&program.path);
@@ -65,11 +66,21 @@ impl Servers {
     pub fn ceiling() -> Result<Self, Failure> {
         let mut process = Process::start([])?;
         let (urls, folder) = (vec![url(process.answer()?.parse()?)], TempDir::new()?);
-        Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: Some(process), folder })
+        Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: vec![process], folder })
+    }
+
+    /// The ceiling's server, which answers a put once it and a follower have synced the value.
+    pub fn synced_ceiling() -> Result<Self, Failure> {
+        let folder = TempDir::new()?;
+        let path = folder.path().display().to_string();
+        let mut follower = Process::start([path.clone()])?;
+        let mut server = Process::start([path, follower.answer()?])?;
+        let (urls, ceiling) = (vec![url(server.answer()?.parse()?)], vec![server, follower]);
+        Ok(Self { name: "ceiling with two syncs", urls, members: Vec::new(), ceiling, folder })
     }
 
     pub const fn is_ceiling(&self) -> bool {
-        self.ceiling.is_some()
+        !self.ceiling.is_empty()
     }
 
     /// Where clients connect: at the leader, or at the first member if the engine has none.

@@ -1,0 +1,72 @@
+//! The ceiling of one client's puts: the ceiling's server and one follower each write the value to a file and sync it, at the same time.
+//! A majority of three members cannot do less. Both block in their only thread, so they are of no use to several clients.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use crate::client::VALUE;
+use crate::process;
+
+/// Each value has a page of its own, so that the system never has to read one.
+const PAGE_BYTES: usize = 4 << 10;
+const PAGES: usize = 256;
+
+/// A file that is overwritten in a circle: its syncs change neither its length nor its blocks.
+struct Ring {
+    file: File,
+    written: usize,
+}
+
+impl Ring {
+    fn create(path: &Path) -> io::Result<Self> {
+        let mut file = File::create_new(path)?;
+        (0..PAGES).try_for_each(|_| file.write_all(&[0; PAGE_BYTES]))?;
+        file.sync_all()?;
+        Ok(Self { file, written: 0 })
+    }
+
+    fn store(&mut self, value: &[u8]) -> io::Result<()> {
+        let mut page = [0; PAGE_BYTES];
+        page.as_mut_slice().write_all(value)?;
+        self.file.write_all_at(&page, (self.written % PAGES * PAGE_BYTES) as u64)?;
+        self.written += 1;
+        self.file.sync_data()
+    }
+}
+
+/// The server's end.
+pub struct Majority {
+    ring: Ring,
+    follower: TcpStream,
+}
+
+impl Majority {
+    pub fn with(follower_port: &str, folder: &Path) -> io::Result<Self> {
+        let follower = TcpStream::connect(format!("127.0.0.1:{follower_port}"))?;
+        follower.set_nodelay(true)?;
+        Ok(Self { ring: Ring::create(&folder.join("leader"))?, follower })
+    }
+
+    /// Returns once both files have the value, which is as long as [`VALUE`].
+    pub fn store(&mut self, value: &[u8]) -> io::Result<()> {
+        self.follower.write_all(value)?;
+        self.ring.store(value)?;
+        self.follower.read_exact(&mut [0])
+    }
+}
+
+/// Tells its port, and stores values until the server has gone.
+pub fn follow(folder: &Path) -> io::Result<()> {
+    let (listener, mut ring) = (TcpListener::bind("127.0.0.1:0")?, Ring::create(&folder.join("follower"))?);
+    process::answer(listener.local_addr()?.port());
+    let (mut leader, mut value) = (listener.accept()?.0, [0; VALUE.len()]);
+    leader.set_nodelay(true)?;
+    while leader.read_exact(&mut value).is_ok() {
+        ring.store(&value)?;
+        leader.write_all(&[0])?;
+    }
+    Ok(())
+}
