@@ -84,7 +84,8 @@ impl Partition for Values {
 #[derive(Clone)]
 enum Work {
     Add(Node<Counter>),
-    Write(Partitions<Values>, String),
+    /// Writes each key, one after the other.
+    Write(Partitions<Values>, Vec<String>),
     /// Writes each key: a transaction that is nothing but its commit.
     Put(Table, Vec<String>),
     /// Reads each key, and writes it back with one more.
@@ -95,7 +96,11 @@ impl Work {
     async fn once(&self) -> Result<()> {
         match self {
             Self::Add(node) => drop(node.propose(1).await?),
-            Self::Write(values, key) => values.propose((key.clone(), 1)).await?,
+            Self::Write(values, keys) => {
+                for key in keys {
+                    values.propose((key.clone(), 1)).await?;
+                }
+            }
             Self::Put(table, keys) => {
                 table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, 1_u64))).await?;
             }
@@ -207,19 +212,20 @@ async fn main() -> Result<()> {
     let tables = tablets.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;
     let counters = counters(&of_values).await?;
 
-    let write = |key: &String| Work::Write(values[there].clone(), key.clone());
+    let write = |keys: &[String]| Work::Write(values[there].clone(), keys.to_vec());
     let count = |keys: &[String]| Work::Count(tables[here].clone(), keys.to_vec());
     let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
     let mut singles = [
-        ("a write to one partition", write(&plain_keys[0])),
+        ("a write to one partition", write(&plain_keys[..1])),
         ("an addition in a group without partitions", Work::Add(counters[0].clone())),
         ("a transaction that writes in one partition", put(&keys[..1])),
         ("... and reads the key first", count(&keys[1..2])),
+        ("two writes in a row, to two partitions", write(&plain_keys[2..4])),
         ("a transaction that writes in two partitions", put(&keys[2..4])),
         ("... and reads both keys first", count(&keys[4..6])),
     ]
     .map(|(kind, work)| (kind, Series::of([work])));
-    let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].iter().map(write)));
+    let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
     take_turns(singles.iter_mut().map(|(_, series)| series).collect(), rounds, turn).await?;
     take_turns(writes.iter_mut().chain(&mut transactions).collect(), rounds, turn).await?;
