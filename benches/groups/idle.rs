@@ -138,9 +138,20 @@ impl Hosts {
         Ok(())
     }
 
-    /// Prints what the first host takes while it is idle. `empty` is its heap and resident memory without groups.
+    fn resident(&self) -> Result<u64, Failure> {
+        memory(self.processes[0].id(), "VmRSS:")
+    }
+
+    /// Prints what the first host takes while it is idle. `empty` is its heap and resident memory without groups, `half` the latter with
+    /// half of them: that includes what a start of [`STEP`] groups needs for a moment, and the allocator keeps.
     #[allow(clippy::cast_precision_loss)] // sizes of a benchmark
-    fn print_idle(&mut self, state: &str, time: Duration, empty: (f64, u64)) -> Result<(), Failure> {
+    fn print_idle(
+        &mut self,
+        state: &str,
+        time: Duration,
+        empty: (f64, u64),
+        half: u64,
+    ) -> Result<(), Failure> {
         let id = self.processes[0].id();
         thread::sleep(time / 2);
         let (before, began) = (processor_time(id)?, Instant::now());
@@ -148,12 +159,13 @@ impl Hosts {
         let share =
             100.0 * processor_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
         let each = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
-        let resident = each(memory(id, "VmRSS:")?.saturating_sub(empty.1) as f64);
+        let resident = each(self.resident()?.saturating_sub(empty.1) as f64);
+        let further = 2.0 * each(self.resident()?.saturating_sub(half) as f64);
         let heap = each(ask(&mut self.processes[0], "heap", 0)? - empty.0);
         let [threads, files] =
             ["task", "fd"].map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
         println!(
-            "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {threads} | {files} |",
+            "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {further:.1} | {threads} | {files} |",
             self.groups
         );
         Ok(())
@@ -198,16 +210,19 @@ fn main() -> Result<(), Failure> {
     }
     let (groups, time) = (number("--groups", 10_000)? as u32, Duration::from_secs(number("--seconds", 5)?));
     println!(
-        "| groups | % of a core | KiB of heap for each | KiB resident for each | threads | open files |\n|---|---|---|---|---|---|"
+        "| groups | % of a core | KiB of heap for each | KiB resident for each | for each of the second half | threads | open files |\n|---|---|---|---|---|---|---|"
     );
     let mut failovers = Vec::new();
     for (rests, groups) in [(false, groups / 10), (true, groups / 10), (true, groups)] {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let mut hosts = Hosts::start(folder.path(), rests)?;
         hosts.grow(1, rests)?;
-        let empty = (ask(&mut hosts.processes[0], "heap", 0)?, memory(hosts.processes[0].id(), "VmRSS:")?);
+        let empty = (ask(&mut hosts.processes[0], "heap", 0)?, hosts.resident()?);
+        hosts.grow(groups / 2, rests)?;
+        thread::sleep(time);
+        let half = hosts.resident()?;
         hosts.grow(groups, rests)?;
-        hosts.print_idle(if rests { "resting" } else { "awake" }, time, empty)?;
+        hosts.print_idle(if rests { "resting" } else { "awake" }, time, empty, half)?;
         if rests {
             failovers.push(hosts.fail_over(folder.path())?);
         }
