@@ -114,12 +114,12 @@ impl Cluster {
     }
 }
 
-/// The p99 of single writes with pauses between them.
+/// The latency of single writes with pauses between them.
 async fn seldom<F: Future<Output = Result<(), Failure>> + Send>(
     runtime: &Handle,
     time: Duration,
     write: impl Fn() -> F + Send + 'static,
-) -> Result<f64, Failure> {
+) -> Result<Latency, Failure> {
     let writes = async move {
         let (began, mut latency) = (Instant::now(), Latency::default());
         while began.elapsed() < time {
@@ -128,27 +128,30 @@ async fn seldom<F: Future<Output = Result<(), Failure>> + Send>(
             write().await?;
             latency.record(asked.elapsed());
         }
-        Ok(latency.ms_at(0.99))
+        Ok(latency)
     };
     runtime.spawn(writes).await?
 }
 
-/// Prints what the first group, when it is busy, does to the p99 that `measure` returns.
+/// Prints what the first group, when it is busy, does to the latency that `measure` returns. Percentiles are of all rounds together: one has
+/// too few writes for a p99.
 async fn beside(
     cluster: &Cluster,
     what: &str,
     (time, rounds): (Duration, u64),
-    measure: impl AsyncFn() -> Result<f64, Failure>,
+    measure: impl AsyncFn() -> Result<Latency, Failure>,
 ) -> Result<(), Failure> {
-    let (leaders, mut rows) = (cluster.leaders().await?, [const { Vec::new() }; 4]);
+    let (leaders, [mut alone, mut beside, mut busy]) = (cluster.leaders().await?, <[Latency; 3]>::default());
     for _ in 0..rounds {
-        let alone = measure().await?;
-        let (busy, beside) = tokio::try_join!(cluster.load(&leaders[..1], time), measure())?;
-        let measured = [alone, beside, beside / alone, busy.latency.ms_at(0.99)];
-        rows.iter_mut().zip(measured).for_each(|(row, value)| row.push(value));
+        alone.add(&measure().await?);
+        let (load, measured) = tokio::try_join!(cluster.load(&leaders[..1], time), measure())?;
+        beside.add(&measured);
+        busy.add(&load.latency);
     }
-    let [alone, beside, ratio, busy] = rows.map(|row| median(&row));
-    println!("| {what} | {alone:.2} | {beside:.2} | {ratio:.2} | {busy:.2} |");
+    for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+        let [alone, beside, busy] = [&alone, &beside, &busy].map(|latency| latency.ms_at(quantile));
+        println!("| {name} of {what} | {alone:.2} | {beside:.2} | {:.2} | {busy:.2} |", beside / alone);
+    }
     Ok(())
 }
 
@@ -160,7 +163,7 @@ async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<()
         .find(|leader| leader.id() == leaders[0].id())
         .ok_or("no host leads two groups")?;
     println!(
-        "\n| p99 of | alone, ms | beside a busy group, ms | times | that group's own, ms |\n|---|---|---|---|---|"
+        "\n| | alone, ms | beside a busy group, ms | times | that group's own, ms |\n|---|---|---|---|---|"
     );
     beside(cluster, "an idle group", (time, rounds), async || {
         let leader = idle.clone();
