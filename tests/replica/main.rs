@@ -96,6 +96,8 @@ tests::on_every_engine! { tests::mount:
         if_the_quickest_follower_fails_one_write_waits_and_the_other_follower_takes_over needs Leader,
         if_its_connection_is_lost_no_write_waits needs Leader,
         a_follower_with_clients_gets_each_entry_at_once needs Leader,
+        a_change_of_members_ends_the_wait needs Leader,
+        a_batch_leaves_before_a_small_cache_drops_its_entries needs Leader,
         thrift_that_always_fails_is_tried_less_and_less needs Leader,
         quick_reads_ask_one_follower_and_the_other_if_that_fails needs Leader,
     }

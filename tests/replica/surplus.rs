@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, Index};
+use node::{AdminRequest, Options};
+use quorate::{Engine, Index, NodeId};
 
 use super::trio::Trio;
 
@@ -108,6 +109,26 @@ pub(crate) fn a_follower_with_clients_gets_each_entry_at_once<E: Engine>() {
         assert!(write(&mut trio, leader, command, GAP), "{}", E::NAME);
         assert_eq!(behind(&trio, leader), [0; 0], "{}: {command}", E::NAME);
     }
+}
+
+pub(crate) fn a_change_of_members_ends_the_wait<E: Engine>() {
+    let (mut trio, leader, _) = thrifty::<E>();
+    trio.ask(leader, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
+    wait(&mut trio, Duration::ZERO);
+    assert_eq!(behind(&trio, leader), [0; 0], "{}", E::NAME);
+}
+
+pub(crate) fn a_batch_leaves_before_a_small_cache_drops_its_entries<E: Engine>() {
+    let mut options = Options::default();
+    options.cache_bytes_max = 256; // four entries
+    let mut trio = Trio::<E>::with_options(0, options);
+    trio.decide(1, 1);
+    let (leader, mut lag_max) = (trio.leader_of(1), 0);
+    for command in 10..100 {
+        assert!(write(&mut trio, leader, command, GAP), "{}: {command}", E::NAME);
+        lag_max = (1..=3).map(|id| last(&trio, leader).since(last(&trio, id))).fold(lag_max, u64::max);
+    }
+    assert!((1..=3).contains(&lag_max), "{}: {lag_max}", E::NAME);
 }
 
 /// With the leader's disk stalled, each commit needs both followers.
