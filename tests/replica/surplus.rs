@@ -119,8 +119,7 @@ pub(crate) fn a_change_of_members_ends_the_wait<E: Engine>() {
 }
 
 pub(crate) fn a_batch_leaves_before_a_small_cache_drops_its_entries<E: Engine>() {
-    let mut options = Options::default();
-    options.cache_bytes_max = 256; // four entries
+    let options = Options { cache_bytes_max: 256, ..Options::default() }; // some four entries
     let mut trio = Trio::<E>::with_options(0, options);
     trio.decide(1, 1);
     let (leader, mut lag_max) = (trio.leader_of(1), 0);
