@@ -38,6 +38,10 @@ impl Attempts {
         Self { begun, deadline, at, members, gone, is_any_reached, obstacle, pause, uncertain }
     }
 
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
     pub(crate) fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }

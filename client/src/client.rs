@@ -235,7 +235,9 @@ impl Shared {
         if let Some(session) = &*current {
             return Ok(session.clone());
         }
-        let idle_max_ms = u64::try_from(self.options.session_idle_max.as_millis()).unwrap_or(u64::MAX);
+        // A session that expires on its command's way is opened again: each must outlast the attempts before it, or none may ever do.
+        let idle_max = self.options.session_idle_max.max(attempts.elapsed());
+        let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
             // Opening a second session is harmless, because an unused one expires.
             if let (_, SessionAnswer::Opened(id)) =

@@ -16,7 +16,8 @@ pub struct ClientOptions {
     /// removed member, unless all members are.
     #[doc(alias = "backoff")]
     pub pause: Duration,
-    /// The replicas forget the session after this idle time; the client then opens another. 1 h by default; at most 7 days.
+    /// The replicas forget the session after this idle time; the client then opens another. 1 h by default; at most 7 days. If a
+    /// session expires before its first command arrives, the client asks for a longer time.
     #[doc(alias = "session timeout")]
     pub session_idle_max: Duration,
 }

@@ -82,6 +82,44 @@ async fn a_command_whose_session_ended_does_not_wait_longer_than_its_deadline_fo
     assert!(second.await.unwrap().is_err());
 }
 
+/// A member so far away, which counts its sessions. Each expires as the client has asked.
+struct Distant {
+    round_trip: Duration,
+    expiries: std::sync::Mutex<Vec<Instant>>,
+}
+
+#[async_trait]
+impl Endpoint for Distant {
+    async fn ask(&self, request: Request) -> Result<Reply, Error> {
+        sleep(self.round_trip).await;
+        let (session, mut expiries) = (SessionId::default(), self.expiries.lock().unwrap());
+        if let Request::Session { op: SessionOp::Open { idle_max_ms }, .. } = request {
+            expiries.push(Instant::now() + Duration::from_millis(idle_max_ms));
+            return Ok(Reply::Session(Index(1), SessionAnswer::Opened(session)));
+        }
+        if expiries.last().is_none_or(|expiry| *expiry <= Instant::now()) {
+            return Err(Error::SessionExpired { session });
+        }
+        Ok(Reply::Session(Index(2), SessionAnswer::Answered(encode(&7_u64)?)))
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        None
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_timeout_below_a_round_trip_costs_one_more_session() {
+    for (idle_max_ms, round_trip_ms, sessions) in [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)] {
+        let [session_idle_max, round_trip] = [idle_max_ms, round_trip_ms].map(Duration::from_millis);
+        let member = Arc::new(Distant { round_trip, expiries: Vec::new().into() });
+        let options = ClientOptions { session_idle_max, ..ClientOptions::default() };
+        let client = Client::<Sum>::new([(NodeId(1), member.clone() as Arc<dyn Endpoint>)], options);
+        assert_eq!(client.execute(&7).await, Ok(7));
+        assert_eq!(member.expiries.lock().unwrap().len(), sessions, "{session_idle_max:?}, {round_trip:?}");
+    }
+}
+
 /// Opens a session slowly, and answers nothing else.
 struct Slow;
 
