@@ -16,6 +16,12 @@ pub(super) struct Contents {
     pub(super) written: u64,
 }
 
+/// Cuts the bytes, or pads them with zeros. `Vec::resize` goes byte by byte unless it is optimised, and would take half of a test's time.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.extend_from_slice(&vec![0; len - bytes.len()]);
+}
+
 impl Contents {
     /// A file with this durable content.
     pub(super) fn durable(bytes: &[u8]) -> Self {
@@ -26,7 +32,7 @@ impl Contents {
         let end = offset + bytes.len();
         self.written += bytes.len() as u64;
         if self.now.len() < end {
-            self.now.resize(end, 0);
+            resize(&mut self.now, end);
         }
         self.now[offset..end].copy_from_slice(bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
@@ -36,9 +42,13 @@ impl Contents {
         }
     }
 
+    pub(super) fn set_len(&mut self, len: usize) {
+        resize(&mut self.now, len);
+    }
+
     pub(super) fn sync(&mut self) {
         let len = self.now.len();
-        self.durable.resize(len, 0);
+        resize(&mut self.durable, len);
         for sector in std::mem::take(&mut self.unsynced).into_keys() {
             let (start, end) = (sector * SECTOR_BYTES, len.min((sector + 1) * SECTOR_BYTES));
             if start < end {
@@ -52,7 +62,7 @@ impl Contents {
         if len != self.now.len() && prng.roll().is_multiple_of(2) {
             len = self.now.len();
         }
-        self.durable.resize(len, 0);
+        resize(&mut self.durable, len);
         // All sectors, none, or each at random: pure chance would make the two extremes too rare.
         let mood = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {

@@ -178,7 +178,7 @@ impl File for SimulatedFile {
     fn set_size(&self, bytes: u64) -> io::Result<()> {
         self.disk.operate(self.restarts, Operation::Write, |state| {
             let contents = &mut state.files[self.file];
-            contents.now.resize(bytes as usize, 0);
+            contents.set_len(bytes as usize);
             Ok(())
         })
     }
