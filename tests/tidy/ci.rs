@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::assert_none;
-use crate::tree::{packages, page};
+use crate::tree::{Source, files, packages, page};
 
 /// The tests of a package that need the feature `long` and that the script does not name.
 fn left_out(package: &Value, script: &str) -> Vec<String> {
@@ -18,6 +18,18 @@ fn left_out(package: &Value, script: &str) -> Vec<String> {
     let words: Vec<&str> = script.split_whitespace().collect();
     let unnamed = names.filter(|name| !words.windows(2).any(|pair| pair == ["--test", *name]));
     unnamed.map(|name| format!(".ci/run: does not run the long test {name}")).collect()
+}
+
+/// The suites that mount an ignored test on each engine, and whose ignored tests the script does not run.
+fn ignored_and_left_out(sources: &[Source], script: &str) -> Vec<String> {
+    let is_mounted = |line: &str| line.trim_start().starts_with("#[ignore") && line.ends_with(',');
+    let mounting = sources.iter().filter(|source| source.text.lines().any(is_mounted));
+    let suites = mounting.filter_map(|source| source.path.trim_end_matches(".rs").split('/').nth(1));
+    let is_run = |suite: &str| {
+        script.lines().any(|line| line.contains(&format!("--test {suite} ")) && line.contains("-ignored "))
+    };
+    let unnamed = suites.filter(|suite| !is_run(suite));
+    unnamed.map(|suite| format!(".ci/proofs: does not run the ignored tests of {suite}")).collect()
 }
 
 /// The third-party crates that these packages use, and the features that they ask for, as `crate/feature`.
@@ -80,4 +92,16 @@ fn a_long_test_that_does_not_run_is_complained_about() {
     let package =
         serde_json::json!({ "targets": [target("a", "long"), target("b", "long"), target("c", "file")] });
     assert_eq!(left_out(&package, "cargo test --test a --lib b"), [".ci/run: does not run the long test b"]);
+}
+
+#[test]
+fn every_ignored_test_that_is_mounted_on_engines_runs() {
+    assert_none(ignored_and_left_out(&files("rs"), &page(".ci/proofs")));
+}
+
+#[test]
+fn an_ignored_test_that_does_not_run_is_complained_about() {
+    let sources = ["tests/a/main.rs", "tests/b.rs"].map(|path| Source::new(path, "    #[ignore] sample,"));
+    let complaints = ignored_and_left_out(&sources, "--test a -- --include-ignored -q\n--test b -q");
+    assert_eq!(complaints, [".ci/proofs: does not run the ignored tests of b"]);
 }
