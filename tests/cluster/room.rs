@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, NodeId, Options};
+use quorate::{Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, NodeId, Options, Status};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
 use tokio::time::timeout;
@@ -87,8 +87,21 @@ impl Trio {
         plan.set_room(Some(1 << 20));
         for count in 0..1000 {
             nodes[leader].propose((count, vec![7; 4000])).await.unwrap();
+            keep_pace(&nodes[roles[1]]).await;
         }
         Self { nodes, network, plan, roles, _dir: dir }
+    }
+}
+
+/// Waits until the follower has written what is committed, or refuses entries. Entries that are under way by then must fit into
+/// a quarter of a segment, and of these small segments that is a few commands.
+async fn keep_pace(follower: &Node<Ledger>) {
+    let mut status = follower.watch();
+    let refuses = |status: &Status| status.notes.iter().any(|note| note.contains("the reserve included"));
+    tokio::select! {
+        biased;
+        refusing = status.wait_for(refuses) => drop(refusing.unwrap()),
+        read = follower.read(|_| ()) => read.unwrap(),
     }
 }
 

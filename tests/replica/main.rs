@@ -81,6 +81,7 @@ tests::on_every_engine! { tests::mount:
     }
     room {
         a_follower_without_disk_space_refuses_commands_and_keeps_following needs Leader,
+        a_member_without_disk_space_does_not_keep_the_others_from_leading needs Leader,
     }
     sessions {
         ended_sessions_are_dropped_without_writes,

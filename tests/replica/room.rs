@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate::{Engine, NodeId, Role, Room};
 
 use crate::pair::Pair;
+use crate::trio::Trio;
 
 /// Its votes would have to wait behind them.
 pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following<E: Engine>() {
@@ -21,4 +22,24 @@ pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following
     pair.follower.set_room(Room::Scarce);
     pair.pass(Duration::from_secs(1));
     assert_eq!(pair.follower.standing().last, before.next());
+}
+
+/// Multi-Paxos elects a member whatever it lacks. This one cannot store that, so it never gets far enough to hand leadership on.
+pub(crate) fn a_member_without_disk_space_does_not_keep_the_others_from_leading<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::led();
+    let full = leader % 3 + 1;
+    trio.replica_mut(full).set_room(Room::Spent);
+    // More than the window of a leader of Multi-Paxos.
+    for _ in 0..1100 {
+        trio.propose(leader, 2);
+        (0..3).for_each(|_| trio.round());
+    }
+    for command in 3..10 {
+        let leader = trio.leader_of(full);
+        assert!(leader != 0 && leader != full, "{}: node {full} follows {leader}", E::NAME);
+        trio.connect(&[full, 6 - full - leader]);
+        trio.pass(Duration::from_secs(5));
+        trio.connect(&[1, 2, 3]);
+        trio.decide(leader, command);
+    }
 }

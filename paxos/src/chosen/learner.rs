@@ -47,12 +47,17 @@ impl Learner {
         if commit > before { self.ask(commit) } else { None }
     }
 
+    /// Whether this member's chosen prefix has advanced since the last [`catch_up`](Self::catch_up).
+    pub(crate) fn has_moved(&self, commit: Index) -> bool {
+        self.seen != commit
+    }
+
     /// Called regularly. Returns a member to ask if the chosen prefix has not advanced since the last call although more is chosen
     /// elsewhere: then a message was lost. That member may itself have lost its knowledge in a crash. So its report is forgotten, and
     /// members that still know will report again.
     pub(crate) fn catch_up(&mut self, commit: Index) -> Option<NodeId> {
-        let has_moved = std::mem::replace(&mut self.seen, commit) != commit;
-        if has_moved {
+        if self.has_moved(commit) {
+            self.seen = commit;
             return None;
         }
         let source = self.ask(commit);

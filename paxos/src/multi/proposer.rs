@@ -40,7 +40,7 @@ pub(super) struct Leadership {
     pub(super) noops: Slots,
     /// When the next heartbeat is due.
     pub(super) heartbeat: UnhashedTime,
-    /// When last no chosen slot was lost: see [`has_lost_chosen_slot`](MultiPaxos::has_lost_chosen_slot).
+    /// When it last waited for no chosen slot in vain: see [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
     complete_at: UnhashedTime,
     /// The ballot whose leader transferred leadership to this one; zero if none did.
     pub(super) after: Generation,
@@ -276,8 +276,15 @@ impl MultiPaxos {
     /// (omnipaxos 0.2.4), and its own disk must not hang.
     pub(super) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        if !self.has_quorum_contact() || is_disk_hung || self.has_lost_chosen_slot() {
+        if !self.has_quorum_contact() || is_disk_hung {
+            return self.step_down(effects);
+        }
+        if self.is_stuck_on_chosen_slot() {
             self.step_down(effects);
+            if self.learner.knows_of(self.commit.next()) {
+                // A member that has the slot is to begin the next ballot.
+                self.timers.election = self.timers.election + self.timers.timing.election_timeout_max;
+            }
             return;
         }
         let next = self.timers.now + self.timers.timing.heartbeat;
@@ -295,16 +302,20 @@ impl MultiPaxos {
         self.send_heartbeats(effects);
     }
 
-    /// Whether a slot that a member reported as chosen has been missing for an election timeout, because no member knows any more that it
-    /// is chosen: that is kept in memory, and lost in crashes. The values are still in the logs, and a new ballot adopts them. This one
-    /// cannot, even if it has proposed there itself: the member that reported the slot will not be sent it.
-    fn has_lost_chosen_slot(&mut self) -> bool {
+    /// Whether a slot that a member reported as chosen has been missing for an election timeout. Nothing is applied without it, while the
+    /// heartbeats of this proposer keep the others from electing another. There are two causes:
+    ///
+    /// * No member knows any more that it is chosen: that is kept in memory, and lost in crashes. The values are still in the logs, and a
+    ///   new ballot adopts them. This one cannot, even if it has proposed there itself: the member that reported the slot will not be
+    ///   sent it.
+    /// * It does not arrive: the disk of this member is full, or it needs a large snapshot. The member goes on learning as a follower.
+    fn is_stuck_on_chosen_slot(&mut self) -> bool {
         let slot = self.commit.next();
-        let is_known = self.learner.knows_of(slot);
+        let is_coming = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
         let State::Proposing(leading) = &mut self.state else { return false };
         let is_under_way = self.log.ballot_at(slot) == Some(leading.ballot)
             && leading.peers.iter().all(|peer| peer.commit < slot);
-        if is_known || slot >= leading.next || is_under_way {
+        if is_coming || slot >= leading.next || is_under_way {
             leading.complete_at = UnhashedTime(self.timers.now);
         }
         self.timers.is_long_ago(leading.complete_at.0)
