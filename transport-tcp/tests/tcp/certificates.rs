@@ -160,7 +160,9 @@ async fn answer_to_caller(
 #[tokio::test]
 async fn a_caller_whose_certificate_is_anothers() {
     let authority = Authority::default();
-    let [mut a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
+    // The real node 2 stays away: its connection would clear the refusal from the status.
+    let (_held, nowhere) = crate::member::nowhere();
+    let mut a = member(listen().await, 1, &[(2, nowhere)], &authority.tls(&name(1)));
     let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&answer));
     reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
