@@ -1,6 +1,7 @@
 //! All values of options that pass their checks work: a cluster with them serves clients, and is quiet without
 //! requests.
 
+mod awaited;
 mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod meter;

@@ -11,9 +11,10 @@ use storage_file::{FileLog, FileLogConfig};
 use testkit::Random;
 use tokio::time::{sleep, timeout};
 
+use crate::awaited::Awaited;
 use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
 use tests::imagined::{Imagined, NEVER};
-use tests::{sum::Sum, watched::Watched};
+use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
@@ -31,7 +32,7 @@ struct Cluster<'a, E: Engine> {
     engine: &'a E::Options,
     network: LocalNetwork,
     clock: Imagined,
-    nodes: Vec<Node<Sum>>,
+    nodes: Vec<Node<Awaited>>,
     /// It has the logs of all members, and counts their syncs.
     disk: SimulatedDisk,
     /// What all members have done together.
@@ -70,7 +71,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
         // Virtual time would not wait for the log's threads.
         let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
         let log = FileLog::open_in_with_config(self.disk.folder(id.to_string()), config).expect("a new log");
-        let builder = Node::builder("options", id, 1..=INITIAL_MEMBERS, Sum::default())
+        let builder = Node::builder("options", id, 1..=INITIAL_MEMBERS, Awaited::new())
             .storage(Watched(log, count_write))
             .transport(Watched(self.network.transport(id), count_frame))
             .clock(self.clock.clone())
@@ -242,6 +243,6 @@ pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
 /// Why a node does not start with these.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: Options, engine: E::Options) -> String {
-    let node = tests::nodes::lone_node("options", Sum::default()).engine::<E>().engine_options(engine);
+    let node = tests::nodes::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
     node.options(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
 }

@@ -1,0 +1,98 @@
+//! [`Awaited`]: a state machine whose threads virtual time waits for.
+//!
+//! A node takes, writes and restores snapshots on real threads, which then wake it. If the system suspends such a thread in the middle
+//! of the wake-up, the node is marked as woken but not yet queued, and no timer can wake it. The runtime looks idle, virtual seconds
+//! pass, and the other members elect a leader.
+
+use std::cell::OnceCell;
+use std::io::{self, Read, Write};
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, ThreadId};
+
+use quorate::{ApplyContext, Failure, Snapshot, StateMachine};
+use tests::sum::Sum;
+use tokio::runtime::Handle;
+
+/// A [`Sum`], or its snapshot. Virtual time stands still from when another thread works on it until that thread has ended.
+pub(crate) struct Awaited<T = Sum> {
+    inner: T,
+    runtime: Handle,
+    runtime_thread: ThreadId,
+}
+
+impl Awaited {
+    /// To be called on the one thread of a runtime.
+    pub(crate) fn new() -> Self {
+        Self { inner: Sum::default(), runtime: Handle::current(), runtime_thread: thread::current().id() }
+    }
+}
+
+impl<T> Awaited<T> {
+    fn stop_time(&self) {
+        thread_local!(static ALIVE: OnceCell<Sender<()>> = const { OnceCell::new() });
+        let begin = || {
+            let (alive, ended) = channel();
+            // Tokio does not advance paused time while a blocking task runs.
+            self.runtime.spawn_blocking(move || ended.recv());
+            alive
+        };
+        if thread::current().id() != self.runtime_thread {
+            ALIVE.with(|alive| {
+                alive.get_or_init(begin);
+            });
+        }
+    }
+}
+
+impl<T: Snapshot> Snapshot for Awaited<T> {
+    fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
+        self.stop_time();
+        self.inner.write_to(out)
+    }
+}
+
+impl StateMachine for Awaited {
+    type Command = u64;
+    type Response = u64;
+    type Snapshot = Awaited<<Sum as StateMachine>::Snapshot>;
+
+    fn apply(&mut self, at: ApplyContext, add: u64) -> u64 {
+        self.inner.apply(at, add)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        self.inner.digest()
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        self.stop_time();
+        let (runtime, runtime_thread) = (self.runtime.clone(), self.runtime_thread);
+        Awaited { inner: self.inner.snapshot(), runtime, runtime_thread }
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.stop_time();
+        self.inner.restore(from)
+    }
+
+    fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        Sum::proofread(version, from)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn virtual_time_waits_for_the_threads_that_take_and_write_a_snapshot() {
+    let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
+    let take: Box<dyn FnOnce() + Send> = Box::new(move || drop(state.snapshot()));
+    for work in [take, Box::new(move || snapshot.write_to(&mut io::sink()).unwrap())] {
+        let ((begins, begun), (wake, woken)) = (channel(), tokio::sync::oneshot::channel());
+        thread::spawn(move || {
+            work();
+            begins.send(()).unwrap();
+            thread::sleep(std::time::Duration::from_millis(50));
+            wake.send(()).unwrap();
+        });
+        begun.recv().unwrap();
+        assert!(tokio::time::timeout(tests::imagined::NEVER, woken).await.is_ok());
+    }
+}
