@@ -56,6 +56,9 @@ enum Table {
     Wal {
         #[command(flatten)]
         effort: Effort,
+        /// Entries in a batch.
+        #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 256])]
+        batches: Vec<usize>,
     },
     /// Durable logs: what a damaged file costs.
     Damage {
@@ -81,7 +84,7 @@ fn main() -> Result<(), Failure> {
             let plan = Plan { rounds: effort.rounds, time: effort.time(), payload, place };
             cluster::table(plan, &clients)
         }
-        Table::Wal { effort } => wal::table(effort.rounds, effort.time()),
+        Table::Wal { effort, batches } => wal::table(effort.rounds, effort.time(), &batches),
         Table::Damage { step } => wal::damage::table(step),
         Table::Engines { effort } => engines::table(effort.rounds, effort.time()),
     }

@@ -1,7 +1,9 @@
 //! Counts allocations: `cargo run --release --bin allocations`. A binary of its own, because counting costs time.
 
 use std::alloc::System;
+use std::num::NonZeroUsize;
 
+use clap::Parser;
 use quorate_peers::Failure;
 use quorate_peers::engines;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -9,11 +11,19 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 #[global_allocator]
 static COUNTING: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
+/// Prints the allocations per command of each engine.
+#[derive(Parser)]
+struct Options {
+    /// Commands of each measurement.
+    #[arg(long, default_value = "65536")]
+    commands: NonZeroUsize,
+}
+
 fn count() -> usize {
     let stats = COUNTING.stats();
     stats.allocations + stats.reallocations
 }
 
 fn main() -> Result<(), Failure> {
-    engines::allocations(count)
+    engines::allocations(Options::parse().commands, count)
 }

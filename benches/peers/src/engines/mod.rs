@@ -4,6 +4,7 @@ pub mod omni;
 pub mod ours;
 pub mod raft_rs;
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -57,19 +58,21 @@ fn measure<T: Trio>(in_flight: usize, time: Duration) -> Result<f64, Failure> {
     }
 }
 
+/// How many allocations there were so far.
+type Count = fn() -> usize;
+
 /// Runs so many commands through, and says what `count` counted meanwhile, per command.
-fn counted<T: Trio>(in_flight: usize, count: fn() -> usize) -> Result<f64, Failure> {
-    const COMMANDS: usize = 1 << 16;
+fn counted<T: Trio>(in_flight: usize, commands: usize, count: Count) -> Result<f64, Failure> {
     let command = Bytes::from(vec![7; PAYLOAD]);
     let mut trio = T::start(in_flight, &command)?;
-    for _ in 0..10_000_usize.div_ceil(in_flight) {
+    for _ in 0..commands.min(10_000).div_ceil(in_flight) {
         trio.round(in_flight)?;
     }
     let before = count();
-    for _ in 0..COMMANDS.div_ceil(in_flight) {
+    for _ in 0..commands.div_ceil(in_flight) {
         trio.round(in_flight)?;
     }
-    Ok((count() - before) as f64 / COMMANDS.next_multiple_of(in_flight) as f64)
+    Ok((count() - before) as f64 / commands.next_multiple_of(in_flight) as f64)
 }
 
 const PAYLOAD: usize = 256;
@@ -78,7 +81,7 @@ const IN_FLIGHT: [usize; 3] = [1, 64, 1024];
 struct Contestant {
     name: &'static str,
     measure: fn(usize, Duration) -> Result<f64, Failure>,
-    counted: fn(usize, fn() -> usize) -> Result<f64, Failure>,
+    counted: fn(usize, usize, Count) -> Result<f64, Failure>,
 }
 
 const fn contestant<T: Trio>(name: &'static str) -> Contestant {
@@ -130,13 +133,13 @@ pub fn table(rounds: usize, time: Duration) -> Result<(), Failure> {
 }
 
 /// Prints allocations per command, all three nodes together. `count` tells how many there were so far.
-pub fn allocations(count: fn() -> usize) -> Result<(), Failure> {
+pub fn allocations(commands: NonZeroUsize, count: Count) -> Result<(), Failure> {
     println!("\nAllocations per command, three nodes together, {PAYLOAD} bytes\n");
     println!("| engine | 1 in flight | 64 | 1024 |\n|---|---|---|---|");
     for contestant in &CONTESTANTS {
         let cells: Result<Vec<_>, Failure> = IN_FLIGHT
             .iter()
-            .map(|in_flight| Ok(format!("{:.2}", (contestant.counted)(*in_flight, count)?)))
+            .map(|in_flight| Ok(format!("{:.2}", (contestant.counted)(*in_flight, commands.get(), count)?)))
             .collect();
         println!("| {} | {} |", contestant.name, cells?.join(" | "));
     }

@@ -54,7 +54,6 @@ pub(crate) fn payload(index: u64) -> Bytes {
 }
 
 pub(crate) const PAYLOAD: usize = 256;
-const BATCHES: [usize; 3] = [1, 16, 256];
 /// Between one log and the next.
 const REST: Duration = Duration::from_millis(200);
 
@@ -129,16 +128,16 @@ const CONTESTANTS: [(&str, Start); 7] = [
 ];
 
 /// Prints synced batches per second and the ratio to the raw file, in slices of `time` that take turns.
-pub fn table(rounds: usize, time: Duration) -> Result<(), Failure> {
+pub fn table(rounds: usize, time: Duration, batches: &[usize]) -> Result<(), Failure> {
     println!(
         "\nSynced batches per second of one writer, entries of {PAYLOAD} bytes, one disk, slices of {time:?} in turn; \
          median of {rounds}, in brackets the ratio to the raw file of the same turn\n"
     );
-    let titles = BATCHES.map(|batch| format!("batches of {batch}"));
-    println!("| log | {} |\n|---|---|---|---|", titles.join(" | "));
+    let titles = batches.iter().map(|batch| format!("batches of {batch}")).collect::<Vec<_>>();
+    println!("| log | {} |\n|---|{}", titles.join(" | "), "---|".repeat(batches.len()));
     let names = CONTESTANTS.map(|(name, _)| name);
     let mut columns = Vec::new();
-    for batch in BATCHES {
+    for &batch in batches {
         let dir = tempfile::tempdir()?;
         let writers: Result<Vec<_>, Failure> = (0..)
             .zip(CONTESTANTS)
