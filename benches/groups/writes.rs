@@ -7,20 +7,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use benches::Failure;
-use benches::ceiling::Ceiling;
 use benches::load::{Latency, Outcome, closed_loop};
 use benches::median::median;
 use benches::process::number;
 use benches::sink::Sink;
 use bytes::Bytes;
-use futures::TryFutureExt;
 use futures::future::{join_all, try_join_all};
-use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
+use quorate::{FileLog, FileLogs, Host, HostConfig, Node, Raw, Tcp};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 const CLIENTS: usize = 256;
@@ -47,7 +47,7 @@ async fn transports() -> Result<Vec<Tcp>, Failure> {
 
 impl Cluster {
     /// With 0 groups: one group of nodes without hosts.
-    async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
+    async fn start(groups: u32, runtimes: &[Handle; 3], config: HostConfig) -> Result<Self, Failure> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let (mut hosts, mut alone) = (Vec::new(), Vec::new());
         for (id, tcp) in IDS.into_iter().zip(transports().await?) {
@@ -61,7 +61,8 @@ impl Cluster {
                         .start()?,
                 );
             } else {
-                hosts.push(Host::builder("bench", id).storage(FileLogs::open(path)?).transport(tcp).start()?);
+                let host = Host::builder("bench", id).storage(FileLogs::open(path)?).transport(tcp);
+                hosts.push(host.config(config).start()?);
             }
         }
         let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
@@ -114,18 +115,19 @@ impl Cluster {
     }
 }
 
-/// The latency of single writes with pauses between them.
-async fn seldom<F: Future<Output = Result<(), Failure>> + Send>(
-    runtime: &Handle,
-    time: Duration,
-    write: impl Fn() -> F + Send + 'static,
-) -> Result<Latency, Failure> {
+/// The latency of single writes with pauses between them. A thread makes the pauses: the runtime's timer would end them just when it
+/// ends those of a paced group.
+async fn seldom(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Result<Latency, Failure> {
+    let (runtime, leader) = (&cluster.runtimes[leader.id().0 as usize - 1], leader.clone());
     let writes = async move {
         let (began, mut latency) = (Instant::now(), Latency::default());
-        while began.elapsed() < time {
-            sleep(Duration::from_millis(2)).await;
-            let asked = Instant::now();
-            write().await?;
+        for pause_micros in (1500..3500).step_by(137).cycle().take_while(|_| began.elapsed() < time) {
+            let asked = spawn_blocking(move || {
+                thread::sleep(Duration::from_micros(pause_micros));
+                Instant::now()
+            });
+            let asked = asked.await?;
+            leader.propose(COMMAND).await?;
             latency.record(asked.elapsed());
         }
         Ok(latency)
@@ -133,56 +135,46 @@ async fn seldom<F: Future<Output = Result<(), Failure>> + Send>(
     runtime.spawn(writes).await?
 }
 
-/// Prints what the first group, when it is busy, does to the latency that `measure` returns. Percentiles are of all rounds together: one has
-/// too few writes for a p99.
+/// Prints what the first group, when it is busy, does to another one, which the same host leads or not. Percentiles are of all rounds
+/// together: one has too few writes for a p99.
 async fn beside(
     cluster: &Cluster,
-    what: &str,
+    (what, has_same_leader): (&str, bool),
     (time, rounds): (Duration, u64),
-    measure: impl AsyncFn() -> Result<Latency, Failure>,
 ) -> Result<(), Failure> {
-    let (leaders, [mut alone, mut beside, mut busy]) = (cluster.leaders().await?, <[Latency; 3]>::default());
+    let leaders = cluster.leaders().await?;
+    let (busy, others) = leaders.split_at(1);
+    let is_meant = |other: &&Node<Sink>| (other.id() == busy[0].id()) == has_same_leader;
+    let idle = others.iter().find(is_meant).ok_or("the groups are not led by the hosts in turn")?;
+    let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
     for _ in 0..rounds {
-        alone.add(&measure().await?);
-        let (load, measured) = tokio::try_join!(cluster.load(&leaders[..1], time), measure())?;
+        alone.add(&seldom(cluster, idle, time).await?);
+        let (load, measured) =
+            tokio::try_join!(cluster.load(busy, time), seldom(cluster, idle, time * 6 / 5))?;
         beside.add(&measured);
-        busy.add(&load.latency);
+        rates.push(load.per_second);
     }
-    for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
-        let [alone, beside, busy] = [&alone, &beside, &busy].map(|latency| latency.ms_at(quantile));
-        println!("| {name} of {what} | {alone:.2} | {beside:.2} | {:.2} | {busy:.2} |", beside / alone);
-    }
+    let [p50, p99] = [0.5, 0.99].map(|quantile| {
+        let (alone, beside) = (alone.ms_at(quantile), beside.ms_at(quantile));
+        format!("{alone:.2} / {beside:.2} / {:.2}", beside / alone)
+    });
+    println!("| {what} | {p50} | {p99} | {:.0} |", median(&rates));
     Ok(())
 }
 
-async fn neighbours(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
-    let leaders = cluster.leaders().await?;
-    // Both are led by the same host.
-    let idle = leaders[1..]
-        .iter()
-        .find(|leader| leader.id() == leaders[0].id())
-        .ok_or("no host leads two groups")?;
+async fn neighbours(paced: &Cluster, duration: (Duration, u64)) -> Result<(), Failure> {
     println!(
-        "\n| | alone, ms | beside a busy group, ms | times | that group's own, ms |\n|---|---|---|---|---|"
+        "\n| an idle group | p50 in ms alone / beside a busy group / ratio | p99 | that group's writes per second |"
     );
-    beside(cluster, "an idle group", (time, rounds), async || {
-        let leader = idle.clone();
-        let write = move || leader.propose(COMMAND).map_ok(drop).err_into();
-        seldom(&cluster.runtimes[idle.id().0 as usize - 1], time, write).await
-    })
-    .await?;
-
-    // What sharing the machine alone costs: this has no protocol, and a thread, files and connections of its own.
-    let (folder, apart) = (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?, runtime(1)?);
-    let path = folder.path().to_owned();
-    let ceiling = Arc::new(apart.spawn(async move { Ceiling::start(&path).await }).await??);
-    let measured = beside(cluster, "three synced files apart from the hosts", (time, rounds), async || {
-        let ceiling = ceiling.clone();
-        seldom(apart.handle(), time, move || ceiling.write(COMMAND.0.to_vec()).err_into()).await
-    })
-    .await;
-    apart.shutdown_background();
-    measured
+    println!("|---|---|---|---|");
+    let unpaced = Cluster::start(16, &paced.runtimes, HostConfig::default().paces(false)).await?;
+    // Its logs do what is left of their start.
+    sleep(duration.0 * 3).await;
+    beside(paced, ("led by the same host", true), duration).await?;
+    beside(paced, ("led by another host", false), duration).await?;
+    beside(&unpaced, ("led by the same host, with `paces(false)`", true), duration).await?;
+    unpaced.stop().await;
+    Ok(())
 }
 
 fn runtime(workers: usize) -> std::io::Result<Runtime> {
@@ -206,7 +198,7 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     };
     let mut clusters = Vec::new();
     for count in &counts {
-        clusters.push(Cluster::start(*count, runtimes).await?);
+        clusters.push(Cluster::start(*count, runtimes, HostConfig::default()).await?);
     }
     let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
     for round in 0..rounds as usize {
@@ -235,7 +227,7 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
         );
     }
     if let Some(at) = counts.iter().position(|count| *count == 16) {
-        neighbours(&clusters[at], time, rounds).await?;
+        neighbours(&clusters[at], (time, rounds)).await?;
     }
     join_all(clusters.into_iter().map(Cluster::stop)).await;
     Ok(())

@@ -19,5 +19,7 @@ mod files;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;
 mod options;
+#[cfg(any(feature = "raft", feature = "multi-paxos"))]
+mod pacing;
 mod seeds;
 mod simulator;

@@ -3,7 +3,7 @@
 //! Locks are taken in the order of the fields, and a mailbox's last.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -41,6 +41,7 @@ pub(crate) struct Settings {
     pub(crate) timing: Timing,
     /// How long a group is idle before it rests. `None` if this host knows no pulses.
     pub(crate) rest_after: Option<Duration>,
+    pub(crate) paces: bool,
     pub(crate) frame_bytes_max: usize,
     pub(crate) cache_bytes_max: usize,
     pub(crate) apply_bytes_max: usize,
@@ -55,6 +56,8 @@ pub(crate) struct Counts {
     pub(crate) resting: AtomicUsize,
     /// Many groups exchange many frames: see `Replica::economise`.
     pub(crate) is_busy: AtomicBool,
+    /// The [`Time`] of the last write of a group that writes little: see `replica/pacing.rs`.
+    pub(crate) light_write_at: AtomicU64,
     /// Bytes in all mailboxes.
     pub(crate) mail_bytes: AtomicUsize,
 }

@@ -25,6 +25,7 @@ use crate::groups::tenancy::listings::Listed;
 use crate::panics::lock;
 use crate::prefetch::prefetch;
 use crate::replica::Replica;
+use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
 
@@ -200,6 +201,7 @@ impl Tenancy {
             replica.hasten_election(now, true);
         }
         replica.economise(self.exchange().counts.is_busy.load(Relaxed));
+        self.pace(replica.pacing(), now);
         let Some(rest_after) = self.exchange().settings.rest_after else { return };
         let rests = if self.leads {
             self.wake_at = Time::MAX;
@@ -228,6 +230,17 @@ impl Tenancy {
             _ => Activity::Awake,
         });
         self.set_resting(rests.then_some(standing.generation));
+    }
+
+    /// Tells the other groups if this one writes little, and has it paced if it writes much beside such a one.
+    fn pace(&self, pacing: &mut Pacing, now: Time) {
+        let Exchange { settings, counts, .. } = self.exchange();
+        if settings.paces {
+            if let Some(at) = pacing.take_light_write() {
+                counts.light_write_at.store(at.0, Relaxed);
+            }
+            pacing.review(now, Time(counts.light_write_at.load(Relaxed)));
+        }
     }
 
     fn set_resting(&mut self, generation: Option<Generation>) {

@@ -169,12 +169,13 @@ fn start(
     let timing = options.timing;
     let rests = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
     let rest_after = rests.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
-    let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
+    let HostConfig { paces, cache_bytes_max, apply_bytes_max, .. } = config;
     let is_substitute = recovered.is_substitute;
     let settings = Settings {
         node,
         timing,
         rest_after,
+        paces,
         frame_bytes_max,
         cache_bytes_max,
         apply_bytes_max,

@@ -7,6 +7,7 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NOWHERE;
+use crate::replica::requests::forwarding::clocks::is_time_tick;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -37,6 +38,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.requests.forwarding.clocks.pass_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
                 self.version_agreed(version);
+            }
+            if entry.kind.has_commands() && !is_time_tick(&entry) {
+                self.cx.pacing.count(self.cx.now, &entry);
+            }
+            if self.requests.proposals.are_ours(entry.proposal) {
+                self.cx.pacing.applied(self.cx.now, entry.proposal.sequence);
             }
             let tickets = self.requests.proposals.take(entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });

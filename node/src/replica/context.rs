@@ -15,6 +15,7 @@ use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::options::Options;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
+use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
 use crate::replica::surplus::Surplus;
 
@@ -26,6 +27,7 @@ pub(crate) struct Context {
     /// It is one of many on its host, in a group other than 0.
     pub(crate) is_hosted: bool,
     pub(crate) economy: Economy,
+    pub(crate) pacing: Pacing,
     /// Whether a leader may have a surplus of followers.
     pub(crate) is_thrifty: bool,
     pub(crate) surplus: Surplus,
@@ -82,6 +84,7 @@ impl Context {
             activity,
             is_hosted,
             economy,
+            pacing: Pacing::default(),
             is_thrifty: true,
             surplus: Surplus::default(),
             can,

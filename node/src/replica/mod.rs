@@ -13,6 +13,7 @@ pub(crate) mod members;
 mod membership;
 pub(crate) mod notes;
 pub(crate) mod outputs;
+pub(crate) mod pacing;
 pub(crate) mod packed;
 pub(crate) mod pause;
 pub(crate) mod per_incarnation;
@@ -155,6 +156,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.step(Event::Tick);
         }
         self.requests.forwarding.pause.pass(now);
+        self.cx.pacing.pass(now);
         if self.cx.activity == Activity::Awake {
             self.tend_members(Self::exchange_versions);
         }

@@ -33,7 +33,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 return;
             }
             let Some(time) = self.requests.forwarding.time_of_entries(leader, &self.cx) else { return };
-            let Some(entry) = self.requests.proposals.next_entry(time, generation) else { return };
+            let Some(commands_max) = self.commands_allowed() else { return };
+            let Some(entry) = self.requests.proposals.next_entry(time, generation, commands_max) else {
+                return;
+            };
+            self.cx.pacing.proposed(self.cx.now, &entry);
             if leader != self.cx.identity.node {
                 let forwards = Some(entry.proposal.sequence);
                 let message = NodeMessage::Forward { generation };
@@ -45,6 +49,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if self.stopped.is_some() || self.cx.standing.generation != generation {
                 return;
             }
+        }
+    }
+
+    /// How many commands the next entry may have. `None` if they wait, because the group is paced.
+    #[inline]
+    fn commands_allowed(&mut self) -> Option<usize> {
+        match self.cx.pacing.allowance(self.cx.now) {
+            usize::MAX => Some(usize::MAX),
+            _ if self.requests.proposals.has_waited_long(self.cx.now) => Some(usize::MAX),
+            0 => None,
+            commands => Some(commands),
         }
     }
 

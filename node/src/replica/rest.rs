@@ -7,6 +7,7 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
+use crate::replica::pacing::Pacing;
 
 /// What a replica does without being asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,6 +125,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if is_host_busy && !cx.leads() {
             log.cache.evict(apply.queue.next().min(log.writes.first_undurable()));
         }
+    }
+
+    /// See [`Pacing`].
+    pub(crate) const fn pacing(&mut self) -> &mut Pacing {
+        &mut self.cx.pacing
     }
 
     pub(crate) const fn is_economising(&self) -> bool {

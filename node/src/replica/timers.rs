@@ -31,6 +31,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             requests.proposals.next_expiry(),
             // The backoff after a proposal that no leader took ends.
             if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.pause.ends_at() },
+            // Commands have waited for the next slot of a paced group.
+            cx.pacing.deadline(),
             // A read reaches its deadline, or its round is retried.
             if requests.reads.have_no_work() { Time::MAX } else { requests.reads.next_deadline() },
             // A leader whose disk is full offers leadership again.

@@ -191,7 +191,7 @@ mod tests {
         let (cx, [earlier, later]) = (context(2), [1, 2].map(|term| Generation::new(term, NodeId(2))));
         let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.options);
         requests.proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
-        requests.proposals.next_entry(LogTime::ZERO, earlier).unwrap();
+        requests.proposals.next_entry(LogTime::ZERO, earlier, usize::MAX).unwrap();
         let mut effects = Effects::<()>::new();
         effects.abort_below(later);
         requests.take_limits(&effects, Index(5));

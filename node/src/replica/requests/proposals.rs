@@ -11,6 +11,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Entry, EntryKind, Error, Generation, Identity, LogTime, ProposalId, Time};
 
 use crate::replica::outputs::Tickets;
+use crate::replica::pacing::COMMAND_BYTES;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
@@ -112,6 +113,11 @@ impl<P> Proposals<P> {
         self.queue.is_below(commands, bytes)
     }
 
+    /// Whether a queued command has used up an eighth of its timeout. Pacing does not hold it back any longer.
+    pub(crate) fn has_waited_long(&self, now: Time) -> bool {
+        self.queue.deadline().is_some_and(|deadline| deadline + self.deadline / 8 <= now + self.deadline)
+    }
+
     /// All that must be kept of proposals while there are none.
     pub(crate) const fn counters(&self) -> [u64; 3] {
         [self.sequence, self.order, self.newest_taken]
@@ -146,13 +152,18 @@ impl<P> Proposals<P> {
     }
 
     /// The next entry to propose, which counts as under way from now on. `None` if there is nothing.
-    pub(crate) fn next_entry(&mut self, wall: LogTime, generation: Generation) -> Option<Entry> {
+    pub(crate) fn next_entry(
+        &mut self,
+        wall: LogTime,
+        generation: Generation,
+        commands_max: usize,
+    ) -> Option<Entry> {
         let mut waiting = loop {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
                 Some(waiting) if waiting.order < self.newest_taken => self.overtaken(waiting),
                 Some(waiting) => break waiting,
-                None => break self.next_batch()?,
+                None => break self.next_batch(commands_max)?,
             }
         };
         waiting.generation = generation;
@@ -169,8 +180,9 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    fn next_batch(&mut self) -> Option<Waiting<P>> {
-        let what = self.queue.next(self.entry_bytes_max).or_else(|| self.next_unawaited())?;
+    fn next_batch(&mut self, commands_max: usize) -> Option<Waiting<P>> {
+        let bytes_max = self.entry_bytes_max.min(commands_max.saturating_mul(COMMAND_BYTES));
+        let what = self.queue.next(bytes_max, commands_max).or_else(|| self.next_unawaited())?;
         self.order += 1;
         Some(Waiting { order: self.order, generation: Generation::ZERO, what })
     }

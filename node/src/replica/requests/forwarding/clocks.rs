@@ -210,7 +210,7 @@ pub(crate) fn time_tick() -> Bytes {
 
 const NO_SESSION: SessionOp = SessionOp::Close { session: SessionId { index: Index::ZERO, offset: 0 } };
 
-fn is_time_tick(entry: &Entry) -> bool {
+pub(crate) fn is_time_tick(entry: &Entry) -> bool {
     entry.kind == EntryKind::Sessions && entry.count == 1 && entry.body == time_tick()
 }
 

@@ -1,0 +1,88 @@
+//! A group that writes much, beside one that writes little.
+
+use std::time::Duration;
+
+use quorate::{Engine, NodeConfig, NodeId};
+use testkit::groups::{Cluster, Plan};
+use testkit::hosts::{Fault, Task};
+
+use crate::incidents::{HEARTBEAT, QUICK, TIMEOUT, await_rest, start_roomy};
+
+const HEAVY: u32 = 1;
+/// One of them is led by the host that leads the heavy group, the other not.
+const LIGHT: [u32; 2] = [2, 4];
+
+fn resting<E: Engine>(seed: u64) -> Cluster<E> {
+    let mut plan = Plan::quiet(seed, 3, 4);
+    plan.config = NodeConfig::default().request_deadline(TIMEOUT);
+    let mut cluster = start_roomy(plan);
+    await_rest(&mut cluster, 12);
+    cluster
+}
+
+fn write_to<E: Engine>(cluster: &mut Cluster<E>, group: Option<u32>) {
+    if let Some((group, leader)) = group.and_then(|group| Some((group, cluster.leader(group)?))) {
+        cluster.write(leader, group);
+    }
+}
+
+/// Makes the group heavy, and gives it so many commands at once, while the `light` one writes now and then. Returns how long the slowest
+/// takes. All must succeed.
+fn burst<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, commands: usize, light: Option<u32>) -> Duration {
+    for _ in 0..200 {
+        cluster.write(node, HEAVY);
+    }
+    cluster.run_for(QUICK / 2);
+    write_to(cluster, light);
+    cluster.run_for(QUICK / 2);
+    let writes: Vec<_> = (0..commands).map(|_| cluster.write(node, HEAVY)).collect();
+    while !writes.iter().all(Task::is_over) {
+        write_to(cluster, light);
+        cluster.run_for(QUICK);
+    }
+    cluster.run_for(3 * HEARTBEAT);
+    writes.iter().map(|write| write.take().unwrap().unwrap()).max().unwrap()
+}
+
+fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
+    let mut cluster = resting::<E>(1);
+    let leader = cluster.leader(HEAVY).unwrap();
+    assert_eq!(LIGHT.map(|group| cluster.leader(group) == Some(leader)), [false, true]);
+    let follower = cluster.members(HEAVY).into_iter().find(|member| *member != leader).unwrap();
+    for (node, light) in [(leader, LIGHT[0]), (leader, LIGHT[1]), (follower, LIGHT[0])] {
+        // Twenty of the smallest windows.
+        let paced = burst(&mut cluster, node, 640, Some(light));
+        assert!((QUICK..2 * QUICK).contains(&paced), "{paced:?}");
+        let alone = burst(&mut cluster, node, 640, None);
+        assert!(alone < QUICK / 2, "{alone:?}");
+    }
+    cluster.finish();
+}
+
+fn no_command_is_held_back_for_more_than_an_eighth_of_its_timeout<E: Engine>() {
+    let mut cluster = resting::<E>(2);
+    let leader = cluster.leader(HEAVY).unwrap();
+    let slowest = burst(&mut cluster, leader, 10_000, Some(LIGHT[0]));
+    assert!((TIMEOUT / 8..TIMEOUT / 8 + QUICK).contains(&slowest), "{slowest:?}");
+}
+
+fn every_law_holds_for_a_paced_group_under_each_fault<E: Engine>() {
+    for (seed, fault) in (0..).zip(Fault::ALL) {
+        let mut cluster = resting::<E>(seed);
+        for step in 0..20 {
+            if step == 5 {
+                cluster.simulation.inject_for(1 + seed % 3, fault, TIMEOUT);
+            }
+            (0..100).for_each(|_| write_to(&mut cluster, Some(HEAVY)));
+            write_to(&mut cluster, Some(LIGHT[0]));
+            cluster.run_for(QUICK / 6);
+        }
+        cluster.finish();
+    }
+}
+
+with_leaders! {
+    a_heavy_group_is_slowed_only_while_a_light_one_writes,
+    no_command_is_held_back_for_more_than_an_eighth_of_its_timeout,
+    #[ignore = "takes long"] every_law_holds_for_a_paced_group_under_each_fault,
+}
