@@ -15,6 +15,10 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
         self.0.binary_search_by_key(&key, |(key, _)| *key)
     }
 
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }

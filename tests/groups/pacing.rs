@@ -12,6 +12,7 @@ const HEAVY: u32 = 1;
 /// One of them is led by the host that leads the heavy group, the other not.
 const LIGHT: [u32; 2] = [2, 4];
 
+/// Only seeds of the form 3n + 2 give Multi-Paxos room for a burst: see `options.rs`.
 fn resting<E: Engine>(seed: u64) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 4);
     plan.config = NodeConfig::default().request_deadline(TIMEOUT);
@@ -45,7 +46,7 @@ fn burst<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, commands: usize, lig
 }
 
 fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
-    let mut cluster = resting::<E>(1);
+    let mut cluster = resting::<E>(5);
     let leader = cluster.leader(HEAVY).unwrap();
     assert_eq!(LIGHT.map(|group| cluster.leader(group) == Some(leader)), [false, true]);
     let follower = cluster.members(HEAVY).into_iter().find(|member| *member != leader).unwrap();

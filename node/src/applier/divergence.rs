@@ -15,12 +15,18 @@ use crate::message::digest;
 #[derive(Debug)]
 pub(crate) struct Divergence {
     every: u64,
+    /// Made with the first digest: most groups of a host never have one.
+    digests: Option<Box<Digests>>,
+    /// The last entry that reported a digest. It changed no state.
+    last_reported: Index,
+}
+
+#[derive(Default, Debug)]
+struct Digests {
     own: BTreeMap<Index, u64>,
     reported: BTreeMap<Index, BTreeMap<NodeId, u64>>,
     /// Yet to be reported to the others.
     due: Option<(Index, u64)>,
-    /// The last entry that reported a digest. It changed no state.
-    last_reported: Index,
 }
 
 /// The most digests that are remembered. One that comes later than that is not compared.
@@ -29,7 +35,7 @@ const KEPT_MAX: usize = 64;
 impl Divergence {
     /// Compares every so many entries; 0 for never.
     pub(crate) const fn new(every: u64) -> Self {
-        Self { every, own: BTreeMap::new(), reported: BTreeMap::new(), due: None, last_reported: Index::ZERO }
+        Self { every, digests: None, last_reported: Index::ZERO }
     }
 
     /// Whether a digest of the state after this entry is due. Not after one that reported a digest: otherwise a cluster that compares often
@@ -41,15 +47,16 @@ impl Divergence {
     /// The digest of this replica's own state. `None` if its state machine computes none.
     pub(crate) fn computed(&mut self, index: Index, digest: Option<u64>) {
         let Some(digest) = digest else { return };
-        self.own.insert(index, digest);
-        if self.own.len() > KEPT_MAX {
-            self.own.pop_first();
+        let digests = self.digests.get_or_insert_default();
+        digests.own.insert(index, digest);
+        if digests.own.len() > KEPT_MAX {
+            digests.own.pop_first();
         }
-        self.due = Some((index, digest));
+        digests.due = Some((index, digest));
     }
 
     pub(crate) fn take_own(&mut self) -> Option<(Index, u64)> {
-        self.due.take()
+        self.digests.as_mut()?.due.take()
     }
 
     /// A replica, perhaps this one, reports its digest.
@@ -59,14 +66,15 @@ impl Divergence {
     pub(crate) fn reported(&mut self, entry: &Entry, membership: &Membership) -> Result<(), Failure> {
         self.last_reported = entry.index;
         let Ok((index, digest)) = digest::decode(entry.body.clone()) else { return Ok(()) };
-        let reported = self.reported.entry(index).or_default();
+        let digests = self.digests.get_or_insert_default();
+        let reported = digests.reported.entry(index).or_default();
         reported.insert(entry.proposal.node, digest);
         let same = |node: NodeId| reported.get(&node) == Some(&digest);
         let majority = membership.quorum_holds(same);
-        if self.reported.len() > KEPT_MAX {
-            self.reported.pop_first();
+        if digests.reported.len() > KEPT_MAX {
+            digests.reported.pop_first();
         }
-        match self.own.get(&index) {
+        match digests.own.get(&index) {
             Some(own) if majority && *own != digest => Err(Failure(format!(
                 "the state after entry {index} differs from that of a majority: its digest is {own:016x} here, \
                  {digest:016x} there; find out why before you restore this node from a snapshot of another"
@@ -144,7 +152,8 @@ mod tests {
             divergence.computed(Index(index), Some(1));
             tell(&mut divergence, 1, index, 1).unwrap();
         }
-        assert_eq!((divergence.own.len(), divergence.reported.len()), (KEPT_MAX, KEPT_MAX));
+        let digests = divergence.digests.unwrap();
+        assert_eq!((digests.own.len(), digests.reported.len()), (KEPT_MAX, KEPT_MAX));
         assert!(!Divergence::new(0).is_due(Index(0)));
     }
 }

@@ -63,7 +63,7 @@ impl<S: StateMachine> Applier<S> {
             generation: Generation::ZERO,
             membership: members,
             time: LogTime::ZERO,
-            sessions: Sessions::new(Limits::IN_FORCE),
+            sessions: Sessions::new(&Limits::IN_FORCE),
         }
     }
 
@@ -297,7 +297,7 @@ impl<S: StateMachine> Applier<S> {
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
         let SnapshotHeader { time, version, has_sessions } = SnapshotHeader::read_from(from)?;
         self.runs.check(version, "the snapshot")?;
-        let limits = Limits::IN_FORCE;
+        let limits = &Limits::IN_FORCE;
         let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
         self.version = version;
         if self.own.is_none_or(|own| own < mark.index) {

@@ -51,7 +51,7 @@ const ANSWER_OVERHEAD_BYTES: usize = 64;
 /// All sessions of a replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
-    limits: Limits,
+    limits: &'static Limits,
     /// Shared with snapshots being written: taking one copies the table, not the answers.
     table: BTreeMap<SessionId, Arc<Session>>,
     /// The same sessions by the time at which they end.
@@ -104,7 +104,7 @@ pub(crate) enum Receipt {
 const BEYOND_WINDOW: &str = "the command's number is too far beyond the session's oldest unanswered one";
 
 impl Sessions {
-    pub(crate) const fn new(limits: Limits) -> Self {
+    pub(crate) const fn new(limits: &'static Limits) -> Self {
         Self { limits, table: BTreeMap::new(), by_end: BTreeSet::new(), answers_bytes: 0 }
     }
 
@@ -161,7 +161,7 @@ impl Sessions {
     /// The command was carried out, with this answer; `None` if that cannot be encoded. If all answers together take too much, other
     /// sessions are evicted. If that is not enough, the answer itself is not kept.
     pub(crate) fn remember(&mut self, id: SessionId, sequence: u64, answer: Option<Bytes>) {
-        let Limits { answers_bytes_max: bytes_max, answer_bytes_max, .. } = self.limits;
+        let Limits { answers_bytes_max: bytes_max, answer_bytes_max, .. } = *self.limits;
         let answer = answer.filter(|answer| answer.len() <= answer_bytes_max);
         let mut remembered = answer.map_or(Remembered::TooLarge, Remembered::Answer);
         while self.answers_bytes + remembered.cost_bytes() > bytes_max && self.end_first(Some(id)) {}

@@ -8,7 +8,7 @@ use consensus_api::{Arrival, Engine, LogStorage, StateMachine, Time, Transport};
 use crate::applier::worker::PackedWorker;
 use crate::applier::worker_port::{Threads, WorkerPort};
 use crate::driver::inputs::Intake;
-use crate::driver::status_publisher::StatusPublisher;
+use crate::driver::status_publisher::PackedPublisher;
 use crate::driver::{Driver, DriverParts};
 use crate::groups::tenancy::Tenancy;
 use crate::meter::Meter;
@@ -21,7 +21,7 @@ pub(crate) struct PackedDriver<S: StateMachine, E, L, T> {
     log: L,
     transport: T,
     intake: Intake<S>,
-    publisher: StatusPublisher,
+    publisher: PackedPublisher,
     meter: Meter,
     tenancy: Tenancy,
 }
@@ -73,7 +73,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let Self { replica, log, transport, inputs, worker, publisher, meter, tenancy, .. } = *self;
         let tenancy = tenancy.expect("only a host lets a replica rest");
         let worker = worker.pack().expect("the worker is idle");
-        let (replica, intake) = (replica.pack(), inputs.into_intake());
+        let (replica, intake, publisher) = (replica.pack(), inputs.into_intake(), publisher.pack());
         Box::new(PackedDriver { replica, worker, log, transport, intake, publisher, meter, tenancy })
     }
 }
@@ -96,6 +96,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> PackedDriver<S, E,
         let Self { replica, worker, log, transport, intake, publisher, meter, tenancy } = *self;
         let clock = Arc::clone(tenancy.clock());
         let replica = replica.unpack(clock.now());
+        let publisher = publisher.unpack(&replica);
         let worker = WorkerPort::new(worker, Threads::Shared(tenancy.pools().clone()));
         let parts =
             DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy: Some(tenancy) };

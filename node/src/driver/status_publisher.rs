@@ -11,14 +11,26 @@ use crate::replica::rest::Activity;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 pub(crate) struct StatusPublisher {
-    status: watch::Sender<Status>,
-    upgrade: PublishedUpgrade,
+    channel: StatusChannel,
     shown: Option<Published>,
     next: Time,
     stale: bool,
     /// When the parts that are not compared are read again.
     look: Time,
     connections: u64,
+}
+
+/// What a resting replica keeps of its publisher.
+pub(crate) struct PackedPublisher {
+    channel: StatusChannel,
+    next: Time,
+    look: Time,
+}
+
+/// The node's end of what its handles read.
+struct StatusChannel {
+    status: watch::Sender<Status>,
+    upgrade: PublishedUpgrade,
 }
 
 /// The parts of a status that are compared to see whether it has changed.
@@ -35,6 +47,17 @@ struct Published {
 }
 
 impl Published {
+    fn of<E: Engine, P, R>(replica: &Replica<E, P, R>, connections: u64) -> Self {
+        Self {
+            standing: replica.standing(),
+            applied: replica.applied_index(),
+            snapshot: replica.snapshot_index(),
+            notes: replica.noted(),
+            upgrades: replica.upgrade_changes(),
+            connections,
+        }
+    }
+
     /// What is published at once, and logged.
     const fn role_and_leader(&self) -> (Role, Option<NodeId>) {
         (self.standing.role, self.standing.leader)
@@ -55,8 +78,14 @@ const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
     pub(crate) fn new(status: watch::Sender<Status>, upgrade: PublishedUpgrade) -> Self {
-        let (next, look) = (Time::ZERO, Time::ZERO);
-        Self { status, upgrade, shown: None, next, stale: false, look, connections: 0 }
+        let (channel, next, look) = (StatusChannel { status, upgrade }, Time::ZERO, Time::ZERO);
+        Self { channel, shown: None, next, stale: false, look, connections: 0 }
+    }
+
+    /// Only while it [is up to date](Self::is_up_to_date).
+    pub(crate) fn pack(self) -> PackedPublisher {
+        let Self { channel, next, look, .. } = self;
+        PackedPublisher { channel, next, look }
     }
 
     /// When there is something to publish. On a busy host it waits for the replica's next round, which heartbeats see to.
@@ -81,14 +110,7 @@ impl StatusPublisher {
         transport: &impl Transport,
         now: Time,
     ) -> bool {
-        let current = Published {
-            standing: replica.standing(),
-            applied: replica.applied_index(),
-            snapshot: replica.snapshot_index(),
-            notes: replica.noted(),
-            upgrades: replica.upgrade_changes(),
-            connections: self.connections,
-        };
+        let current = Published::of(replica, self.connections);
         let Some(shown) = self.shown.filter(|shown| shown.role_and_leader() == current.role_and_leader())
         else {
             log_standing(replica, now, self.shown);
@@ -103,7 +125,7 @@ impl StatusPublisher {
         } else if !self.stale && now >= self.look {
             self.look = now + LOOKED_AT_EVERY;
             let status = status_of(replica, transport.peers());
-            self.status.send_if_modified(|shown| {
+            self.channel.status.send_if_modified(|shown| {
                 let is_news = *shown != status;
                 *shown = status;
                 is_news
@@ -120,9 +142,9 @@ impl StatusPublisher {
         shown: Published,
     ) {
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
-            self.upgrade.set(replica.upgrade());
+            self.channel.upgrade.set(replica.upgrade());
         }
-        self.status.send_replace(status_of(replica, transport.peers()));
+        self.channel.status.send_replace(status_of(replica, transport.peers()));
         self.shown = Some(shown);
         self.stale = false;
         self.next = now + if replica.is_economising() { SHOWN_EVERY_IF_BUSY } else { SHOWN_EVERY };
@@ -131,12 +153,25 @@ impl StatusPublisher {
 
     /// The node stops: publishes its last status.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
-        self.status.send_replace(ended(status_of(replica, Vec::new()), cause));
+        self.channel.status.send_replace(ended(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
     /// The node ends, and its replica cannot be read: adds the cause to the last status, unless the node has ended before.
     pub(crate) fn end(&self, cause: &str) {
+        self.channel.end(cause);
+    }
+}
+
+impl PackedPublisher {
+    pub(crate) fn unpack<E: Engine, P, R>(self, replica: &Replica<E, P, R>) -> StatusPublisher {
+        let (Self { channel, next, look }, shown) = (self, Some(Published::of(replica, 0)));
+        StatusPublisher { channel, shown, next, stale: false, look, connections: 0 }
+    }
+}
+
+impl StatusChannel {
+    fn end(&self, cause: &str) {
         let ends = self.status.send_if_modified(|status| {
             let ends = status.stopped.is_none();
             if ends {
@@ -150,7 +185,7 @@ impl StatusPublisher {
     }
 }
 
-impl Drop for StatusPublisher {
+impl Drop for StatusChannel {
     /// A task that is dropped had no time to report its end.
     fn drop(&mut self) {
         self.end(RUNTIME_GONE);

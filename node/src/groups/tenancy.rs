@@ -65,7 +65,6 @@ impl Tenancy {
             let mut peers = lock(&exchange.peers);
             members.members().filter(|member| *member != me).for_each(|member| _ = peers.to(member));
             drop(peers);
-            replica.set_hosted();
             replica.hasten_election(exchange.clock.now(), false);
             if exchange.settings.rest_after.is_some() && E::CAPABILITIES.leader && !replica.is_bootstrapping()
             {

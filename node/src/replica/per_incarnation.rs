@@ -25,6 +25,10 @@ const INCARNATIONS_MAX: usize = 64;
 pub(crate) struct PerIncarnation<T>(SmallMap<NodeId, VecDeque<(Incarnation, T)>>);
 
 impl<T: Default> PerIncarnation<T> {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The value for this incarnation, which counts as heard from now; the default at first. If there are as many nodes as a cluster may
     /// have members, those that are not members are forgotten.
     pub(crate) fn of(&mut self, node: NodeId, incarnation: Incarnation, members: &Membership) -> &mut T {

@@ -61,7 +61,11 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             proofreads,
         } = self;
         match &hosting {
-            Some(Hosting { interned, .. }) => {
+            Some(Hosting { interned, claim, .. }) => {
+                // Before its first frame, for which a node by itself takes a large block of memory.
+                if claim.0.group != GroupId::ZERO {
+                    replica.set_hosted();
+                }
                 replica.share(interned.options(&options), interned.form::<S::Command>());
             }
             None => replica.set_command_form(S::Command::form()),

@@ -31,7 +31,7 @@ pub fn write_backup<S: StateMachine>(
     let version = ClusterVersion::with_machine(machine.machine_version());
     let write_state = |out: &mut dyn Write| {
         SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
-        Sessions::new(Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
+        Sessions::new(&Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
         machine.snapshot_at(version.machine).write_to(out)
     };
     let mut counted = Counted(0);

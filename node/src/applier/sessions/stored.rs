@@ -33,7 +33,7 @@ impl Sessions {
     ///
     /// # Errors
     /// [`Failure`] when the bytes are something else.
-    pub(crate) fn restore(limits: Limits, from: &mut dyn Read) -> Result<Self, Failure> {
+    pub(crate) fn restore(limits: &'static Limits, from: &mut dyn Read) -> Result<Self, Failure> {
         let mut len = [0; 8];
         from.read_exact(&mut len)?;
         let len = u64::from_le_bytes(len);

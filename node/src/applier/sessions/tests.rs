@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const LIMITS: Limits = Limits {
+const LIMITS: &Limits = &Limits {
     sessions_max: 3,
     answers_bytes_max: 6 * ANSWER_OVERHEAD_BYTES,
     answer_bytes_max: 100,

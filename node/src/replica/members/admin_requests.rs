@@ -82,6 +82,14 @@ impl AdminRequests {
         self.handing_over || !self.waiting.is_empty()
     }
 
+    /// Whether it has never had a request or handed over leadership, so that a new one would do the same.
+    pub(crate) fn is_blank(&self) -> bool {
+        !self.is_busy()
+            && self.sequence == 0
+            && self.dedup.is_empty()
+            && self.handing_over_until == Time::ZERO
+    }
+
     /// Whether this very admin request is under way.
     pub(crate) fn waits_for(&self, request: &AdminRequest) -> bool {
         self.waiting.values().any(|waiting| waiting.request == *request)

@@ -68,6 +68,7 @@ impl<O> Members<O> {
         let known = peers.known.clone();
         let (peers, stores) =
             ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));
+        let admin = (!admin.is_blank()).then(|| Box::new(admin));
         PackedMembers { admin, peers, known, stores, removal, initial_state, versions }
     }
 
@@ -87,7 +88,7 @@ impl<O> Members<O> {
 
 /// What is left of that while a replica rests.
 pub(crate) struct PackedMembers {
-    admin: AdminRequests,
+    admin: Option<Box<AdminRequests>>,
     peers: Option<Box<TransportPeers>>,
     known: Membership,
     stores: Option<Box<StoreGuard>>,
@@ -103,6 +104,7 @@ impl PackedMembers {
             peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
         peers.known = known;
         let stores = stores.map(|stores| *stores).unwrap_or_default();
+        let admin = admin.map_or_else(AdminRequests::new, |admin| *admin);
         Members { admin, peers, stores, removal, initial_state, bootstrap: None, versions }
     }
 }
