@@ -51,11 +51,11 @@ fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
     assert_eq!(LIGHT.map(|group| cluster.leader(group) == Some(leader)), [false, true]);
     let follower = cluster.members(HEAVY).into_iter().find(|member| *member != leader).unwrap();
     for (node, light) in [(leader, LIGHT[0]), (leader, LIGHT[1]), (follower, LIGHT[0])] {
-        // Twenty of the smallest windows.
+        // Twenty of the smallest windows, which take 40 ms. The window may grow meanwhile.
         let paced = burst(&mut cluster, node, 640, Some(light));
-        assert!((QUICK..2 * QUICK).contains(&paced), "{paced:?}");
+        assert!((QUICK * 2 / 3..2 * QUICK).contains(&paced), "{paced:?}");
         let alone = burst(&mut cluster, node, 640, None);
-        assert!(alone < QUICK / 2, "{alone:?}");
+        assert!(alone < QUICK / 3, "{alone:?}");
     }
     cluster.finish();
 }
