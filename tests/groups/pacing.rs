@@ -27,15 +27,20 @@ fn write_to<E: Engine>(cluster: &mut Cluster<E>, group: Option<u32>) {
     }
 }
 
-/// Makes the group heavy, and gives it so many commands at once, while the `light` one writes now and then. Returns how long the slowest
-/// takes. All must succeed.
-fn burst<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, commands: usize, light: Option<u32>) -> Duration {
+/// Makes the one group heavy, and then has the `light` one write.
+fn prepare<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, light: Option<u32>) {
     for _ in 0..200 {
         cluster.write(node, HEAVY);
     }
     cluster.run_for(QUICK / 2);
     write_to(cluster, light);
     cluster.run_for(QUICK / 2);
+}
+
+/// Gives the heavy group so many commands at once, while the `light` one writes now and then. Returns how long the slowest takes. All must
+/// succeed.
+fn burst<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, commands: usize, light: Option<u32>) -> Duration {
+    prepare(cluster, node, light);
     let writes: Vec<_> = (0..commands).map(|_| cluster.write(node, HEAVY)).collect();
     while !writes.iter().all(Task::is_over) {
         write_to(cluster, light);
@@ -58,6 +63,22 @@ fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
         assert!(alone < QUICK / 3, "{alone:?}");
     }
     cluster.finish();
+}
+
+fn a_paced_group_proposes_in_each_slot_though_no_answer_wakes_it<E: Engine>() {
+    let mut cluster = resting::<E>(8);
+    let leader = cluster.leader(HEAVY).unwrap();
+    prepare(&mut cluster, leader, Some(LIGHT[0]));
+    for follower in cluster.members(HEAVY).into_iter().filter(|member| *member != leader) {
+        cluster.simulation.pause(follower);
+    }
+    (0..2000).for_each(|_| write_to(&mut cluster, Some(HEAVY)));
+    let [before, after] = [10, 40].map(|millis| {
+        cluster.run_for(Duration::from_millis(millis));
+        cluster.status(leader, HEAVY).unwrap().last
+    });
+    // A status lags by up to 5 ms.
+    assert!((17..=23).contains(&after.since(before)), "from {before} to {after}");
 }
 
 fn no_command_is_held_back_for_more_than_an_eighth_of_its_timeout<E: Engine>() {
@@ -84,6 +105,7 @@ fn every_law_holds_for_a_paced_group_under_each_fault<E: Engine>() {
 
 with_leaders! {
     a_heavy_group_is_slowed_only_while_a_light_one_writes,
+    a_paced_group_proposes_in_each_slot_though_no_answer_wakes_it,
     no_command_is_held_back_for_more_than_an_eighth_of_its_timeout,
     #[ignore = "takes long"] every_law_holds_for_a_paced_group_under_each_fault,
 }
