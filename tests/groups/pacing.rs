@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, NodeConfig, NodeId};
+use quorate::{Engine, HostConfig, NodeConfig, NodeId};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 
@@ -14,7 +14,12 @@ const LIGHT: [u32; 2] = [2, 4];
 
 /// Only seeds of the form 3n + 2 give Multi-Paxos room for a burst: see `options.rs`.
 fn resting<E: Engine>(seed: u64) -> Cluster<E> {
+    resting_with(seed, HostConfig::default())
+}
+
+fn resting_with<E: Engine>(seed: u64, host_config: HostConfig) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 4);
+    plan.host_config = host_config;
     plan.config = NodeConfig::default().request_deadline(TIMEOUT);
     let mut cluster = start_roomy(plan);
     await_rest(&mut cluster, 12);
@@ -65,6 +70,13 @@ fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
     cluster.finish();
 }
 
+fn a_host_that_does_not_pace_slows_no_group<E: Engine>() {
+    let mut cluster = resting_with::<E>(5, HostConfig::default().paces(false));
+    let leader = cluster.leader(HEAVY).unwrap();
+    let slowest = burst(&mut cluster, leader, 640, Some(LIGHT[0]));
+    assert!(slowest < QUICK / 3, "{slowest:?}");
+}
+
 fn a_paced_group_proposes_in_each_slot_though_no_answer_wakes_it<E: Engine>() {
     let mut cluster = resting::<E>(8);
     let leader = cluster.leader(HEAVY).unwrap();
@@ -105,6 +117,7 @@ fn every_law_holds_for_a_paced_group_under_each_fault<E: Engine>() {
 
 with_leaders! {
     a_heavy_group_is_slowed_only_while_a_light_one_writes,
+    a_host_that_does_not_pace_slows_no_group,
     a_paced_group_proposes_in_each_slot_though_no_answer_wakes_it,
     no_command_is_held_back_for_more_than_an_eighth_of_its_timeout,
     #[ignore = "takes long"] every_law_holds_for_a_paced_group_under_each_fault,

@@ -36,7 +36,7 @@ impl<E: Engine> Cluster<E> {
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let record = Shared::new(Record::new(&plan));
         let accounts: Vec<Shared<Accounts>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (seen, config) = (record.clone(), plan.config.clone());
+        let (seen, config) = (record.clone(), (plan.host_config, plan.config.clone()));
         let program = move |boot: Boot<D::Storage>| {
             let (process, accounts) = (boot.process.clone(), accounts[boot.process.id().0 as usize].clone());
             let auditor = Auditor { process, record: seen.clone(), accounts };

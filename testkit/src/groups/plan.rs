@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId};
-use node::NodeConfig;
+use node::{HostConfig, NodeConfig};
 
 use super::law::Law;
 use crate::Random;
@@ -59,6 +59,8 @@ pub struct Plan {
     pub groups: BTreeMap<GroupId, Vec<NodeId>>,
     /// The hosts that know no pulses at the start.
     pub restless: Vec<NodeId>,
+    /// The options of all hosts, apart from whether they know pulses.
+    pub host_config: HostConfig,
     /// The options of all groups.
     pub config: NodeConfig,
     /// The kinds of faults that [`run`](super::run) draws from.
@@ -82,6 +84,7 @@ impl Plan {
             setup: Setup::new(seed, nodes),
             groups: (1..=groups).map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect())).collect(),
             restless: Vec::new(),
+            host_config: HostConfig::default(),
             config: NodeConfig::default(),
             faults: Vec::new(),
             group_faults: Vec::new(),

@@ -37,7 +37,7 @@ impl<E: Engine> Service<E> {
     pub(super) fn boot<S: GroupStorage>(
         Boot { process, storage, transport }: Boot<S>,
         auditor: Auditor,
-        config: NodeConfig,
+        (host_config, config): (HostConfig, NodeConfig),
         options: E::Options,
     ) -> Result<Self, StartError> {
         let rests = !auditor.record.lock().restless.contains(&process.id());
@@ -47,7 +47,7 @@ impl<E: Engine> Service<E> {
             .transport(transport)
             .engine::<E>()
             .clock(process.clock())
-            .config(HostConfig::default().rests(rests))
+            .config(host_config.rests(rests))
             .group_config(config)
             .simulated(process.seed())
             .start()?;

@@ -82,12 +82,12 @@ impl AdminRequests {
         self.handing_over || !self.waiting.is_empty()
     }
 
-    /// Whether it has never had a request or handed over leadership, so that a new one would do the same.
+    /// Whether a resting replica may drop it, because a new one would do the same.
     pub(crate) fn is_blank(&self) -> bool {
-        !self.is_busy()
-            && self.sequence == 0
-            && self.dedup.is_empty()
-            && self.handing_over_until == Time::ZERO
+        // The backoff and `led_by` concern only requests that wait.
+        let Self { sequence, waiting, dedup, pause: _, led_by: _, handing_over, handing_over_until } = self;
+        let has_had_requests = *sequence > 0 || !waiting.is_empty() || !dedup.is_empty();
+        !has_had_requests && !handing_over && *handing_over_until == Time::ZERO
     }
 
     /// Whether this very admin request is under way.
@@ -338,6 +338,17 @@ mod tests {
         assert_ne!(again, sequence);
         requests.ended(again, AdminOutcome::Done, &mut cx);
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, Ok(()))]);
+    }
+
+    #[test]
+    fn a_resting_replica_keeps_the_ids_of_its_own_requests_and_of_those_that_it_took() {
+        assert!(AdminRequests::new().is_blank());
+        let (mut asking, sequence, mut cx) = handed();
+        asking.ended(sequence, AdminOutcome::Done, &mut cx);
+        assert!(!asking.is_busy() && !asking.is_blank(), "it would use the id again");
+        let mut leading = AdminRequests::new();
+        leading.dedup.take(cx.proposal(sequence), &Membership::default());
+        assert!(!leading.is_blank(), "it would carry out a duplicate");
     }
 
     #[test]
