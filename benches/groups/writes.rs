@@ -1,4 +1,4 @@
-//! Durable writes of 256 clients that are spread over more and more groups, and what a busy group does to an idle one.
+//! Durable writes of 256 clients that are spread over more and more groups, and what a heavy group does to an idle one.
 //!
 //! Three hosts and their clients share this process and one disk. They talk over TCP, and have the defaults. Each host has a runtime of one
 //! thread, on which the clients of the groups that it leads run, too. With `--workers N` all share one runtime of so many threads instead.
@@ -135,7 +135,7 @@ async fn seldom(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Resul
     runtime.spawn(writes).await?
 }
 
-/// Prints what the first group, when it is busy, does to another one, which the same host leads or not. Percentiles are of all rounds
+/// Prints what the first group, when it is heavy, does to another one, which the same host leads or not. Percentiles are of all rounds
 /// together: one has too few writes for a p99.
 async fn beside(
     cluster: &Cluster,
@@ -143,14 +143,14 @@ async fn beside(
     (time, rounds): (Duration, u64),
 ) -> Result<(), Failure> {
     let leaders = cluster.leaders().await?;
-    let (busy, others) = leaders.split_at(1);
-    let is_meant = |other: &&Node<Sink>| (other.id() == busy[0].id()) == has_same_leader;
+    let (heavy, others) = leaders.split_at(1);
+    let is_meant = |other: &&Node<Sink>| (other.id() == heavy[0].id()) == has_same_leader;
     let idle = others.iter().find(is_meant).ok_or("the groups are not led by the hosts in turn")?;
     let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
     for _ in 0..rounds {
         alone.add(&seldom(cluster, idle, time).await?);
         let (load, measured) =
-            tokio::try_join!(cluster.load(busy, time), seldom(cluster, idle, time * 6 / 5))?;
+            tokio::try_join!(cluster.load(heavy, time), seldom(cluster, idle, time * 6 / 5))?;
         beside.add(&measured);
         rates.push(load.per_second);
     }
@@ -164,7 +164,7 @@ async fn beside(
 
 async fn neighbours(paced: &Cluster, duration: (Duration, u64)) -> Result<(), Failure> {
     println!(
-        "\n| an idle group | p50 in ms alone / beside a busy group / ratio | p99 | that group's writes per second |"
+        "\n| an idle group | p50 in ms alone / beside a heavy group / ratio | p99 | that group's writes per second |"
     );
     println!("|---|---|---|---|");
     let unpaced = Cluster::start(16, &paced.runtimes, HostConfig::default().paces(false)).await?;
