@@ -18,22 +18,40 @@ use crate::operation::LogId;
 use crate::shared::lock;
 use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
 
-/// Holds nothing of the log, so that it does not keep the folder locked.
 pub(super) struct GroupSnapshots {
     id: LogId,
-    files: FileSnapshots,
-    with_snapshots: Arc<Mutex<BTreeSet<LogId>>>,
+    store: StoreId,
+    folders: Arc<SnapshotFolders>,
+}
+
+/// What the snapshots of all groups share. It holds nothing of the log, so that it does not keep the folder locked.
+pub(super) struct SnapshotFolders {
+    /// Those of group 0.
+    first: FileSnapshots,
+    /// The logs that have a folder.
+    logs: Mutex<BTreeSet<LogId>>,
+}
+
+impl SnapshotFolders {
+    pub(super) fn new(first: FileSnapshots) -> Self {
+        Self { first, logs: Mutex::default() }
+    }
+
+    fn of(&self, id: LogId, store: StoreId) -> FileSnapshots {
+        let FileSnapshots { home, io_thread, recycled, begun } = &self.first;
+        let home = SnapshotFolder { root: home.root.clone(), of_group: Some(folder_name(id, store)) };
+        FileSnapshots { home, io_thread: io_thread.clone(), recycled: recycled.clone(), begun: begun.clone() }
+    }
 }
 
 impl GroupSnapshots {
     pub(super) fn of(shared: &SharedLog, id: LogId) -> Self {
-        let files = FileSnapshots { home: home(shared, id), ..shared.log.file_snapshots() };
-        Self { id, files, with_snapshots: shared.with_snapshots.clone() }
+        Self { id, store: shared.store, folders: shared.snapshot_folders.clone() }
     }
 
-    fn files(&self) -> &FileSnapshots {
-        lock(&self.with_snapshots).insert(self.id);
-        &self.files
+    fn files(&self) -> FileSnapshots {
+        lock(&self.folders.logs).insert(self.id);
+        self.folders.of(self.id, self.store)
     }
 }
 
@@ -48,10 +66,10 @@ impl SnapshotStorage for GroupSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        if !lock(&self.with_snapshots).contains(&self.id) {
+        if !lock(&self.folders.logs).contains(&self.id) {
             return Ok(None);
         }
-        self.files.latest().await
+        self.folders.of(self.id, self.store).latest().await
     }
 }
 
@@ -65,13 +83,6 @@ fn owner(name: &str, store: StoreId) -> Option<LogId> {
     let (_, of_log) = name.split_once('-')?;
     let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
     (id != LogId::FIRST && folder_name(id, store) == name).then_some(id)
-}
-
-fn home(shared: &SharedLog, id: LogId) -> SnapshotFolder {
-    SnapshotFolder {
-        root: shared.log.resources.folder.clone(),
-        of_group: Some(folder_name(id, shared.store)),
-    }
 }
 
 /// Finds the folders of snapshots, and removes those that a crash has left of removed logs. Returns the logs that have only a folder: a
@@ -89,7 +100,7 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let (kept, removed): (BTreeSet<_>, _) =
         found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
     drop(logs);
-    *lock(&shared.with_snapshots) = kept;
+    *lock(&shared.snapshot_folders.logs) = kept;
     for name in removed.into_iter().map(|id| folder_name(id, shared.store)) {
         remove_folder(root, &name)
             .map_err(StorageError::io("cannot remove", root.path().join(FOLDER).join(name)))?;
@@ -99,16 +110,17 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
 
 /// Removes the unfinished snapshots of a log.
 pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), StorageError> {
-    if !lock(&shared.with_snapshots).contains(&id) {
+    if !lock(&shared.snapshot_folders.logs).contains(&id) {
         return Ok(());
     }
-    snapshots::remove_leftovers_in(&*home(shared, id).open()?)
+    snapshots::remove_leftovers_in(&*shared.snapshot_folders.of(id, shared.store).home.open()?)
 }
 
 /// Removes the snapshots of a removed log in the background, and tells `done`.
 pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
-    let name =
-        id.filter(|id| lock(&shared.with_snapshots).remove(id)).map(|id| folder_name(id, shared.store));
+    let name = id
+        .filter(|id| lock(&shared.snapshot_folders.logs).remove(id))
+        .map(|id| folder_name(id, shared.store));
     let root = shared.log.resources.folder.clone();
     shared.log.resources.background.post(move || {
         if let Some(Err(error)) = name.map(|name| remove_folder(&*root, &name)) {

@@ -1,6 +1,6 @@
 //! [`SharedLog`]: the log in files that all groups write to, and who waits for each batch in it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
@@ -10,7 +10,7 @@ use consensus_api::{Batch, Room, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
 
-use super::snapshots;
+use super::snapshots::{self, SnapshotFolders};
 use crate::log::{FileLog, NOT_ATTACHED};
 use crate::operation::{LogId, LogOp};
 use crate::shared::lock;
@@ -22,8 +22,7 @@ pub(super) struct SharedLog {
     pub(super) is_substitute: bool,
     /// Whether this process has created the store.
     pub(super) is_new: bool,
-    /// The logs that have a folder of snapshots.
-    pub(super) with_snapshots: Arc<Mutex<BTreeSet<LogId>>>,
+    pub(super) snapshot_folders: Arc<SnapshotFolders>,
     tickets: Mutex<Tickets>,
     room: AtomicU8,
     failure: OnceLock<StorageError>,
@@ -85,11 +84,11 @@ const ROOMS: [Room; 3] = [Room::Ample, Room::Scarce, Room::Spent];
 impl SharedLog {
     pub(super) fn new(log: FileLog) -> Self {
         Self {
+            snapshot_folders: Arc::new(SnapshotFolders::new(log.file_snapshots())),
             log,
             store: StoreId::default(),
             is_substitute: false,
             is_new: false,
-            with_snapshots: Arc::default(),
             tickets: Mutex::default(),
             room: AtomicU8::new(Room::Ample as u8),
             failure: OnceLock::new(),
