@@ -7,7 +7,6 @@
 //! A member of the first release reports nothing, so it counts as version 0, and never gets an entry or a snapshot of what follows.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -118,25 +117,6 @@ pub struct Upgrade {
     pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
     /// Set if the members have not agreed on more for so long, although none is known to be behind.
     pub(crate) waited: Option<Duration>,
-}
-
-/// The [`Upgrade`] that the handles of a node see. A new status follows each change, so they wait for that: a channel of its own would cost
-/// every group of a host 300 bytes.
-#[derive(Clone)]
-pub(crate) struct PublishedUpgrade(Arc<RwLock<Upgrade>>);
-
-impl PublishedUpgrade {
-    pub(crate) fn new(upgrade: Upgrade) -> Self {
-        Self(Arc::new(RwLock::new(upgrade)))
-    }
-
-    pub(crate) fn set(&self, upgrade: Upgrade) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = upgrade;
-    }
-
-    pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, Upgrade> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Upgrade {

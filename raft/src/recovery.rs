@@ -41,7 +41,7 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
         change: MembershipChange::default(),
         handover: Handover::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
-        scratch: Vec::with_capacity(initial_members.members().count()),
+        scratch: Vec::new(),
         initial_members,
         log,
     };

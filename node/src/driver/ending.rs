@@ -12,6 +12,7 @@ use crate::driver::{Driver, Exit};
 use crate::groups::tenancy::Tenancy;
 use crate::handle::request::Request;
 use crate::panics::{caught, message};
+use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
@@ -26,6 +27,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             }
             if let Some(orders) = self.chunk_orders.take() {
                 Box::pin(orders.end()).await;
+                continue;
+            }
+            if self.replica.activity() != Activity::Resting {
+                self = self.trim();
                 continue;
             }
             let mut packed = self.pack();

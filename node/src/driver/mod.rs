@@ -93,7 +93,7 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Exit {
     Stopped,
-    /// It is to be packed.
+    /// It is to be packed, or trimmed if it does not rest.
     Idle,
 }
 

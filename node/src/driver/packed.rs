@@ -46,7 +46,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         before != self.replica.activity()
     }
 
-    /// At the end of a turn: whether the replica is to be packed. One that does not rest is unpacked at once, which frees its buffers.
+    /// At the end of a turn: whether the replica is to be packed, or trimmed if it does not rest.
     pub(super) fn end_turn(&mut self) -> bool {
         let Some(tenancy) = &mut self.tenancy else { return false };
         tenancy.end_turn(&mut self.replica);
@@ -70,11 +70,24 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         reason = "the task must not have room for either"
     )]
     pub(super) fn pack(self: Box<Self>) -> Box<PackedDriver<S, E, L, T>> {
-        let Self { replica, log, transport, inputs, worker, publisher, meter, tenancy, .. } = *self;
-        let tenancy = tenancy.expect("only a host lets a replica rest");
+        Box::new(self.into_packed())
+    }
+
+    /// After [`end_turn`](Self::end_turn) has said so: frees the buffers. The box stays, because another thread's allocator would take
+    /// new memory for it, and the old would stay resident.
+    #[allow(clippy::unnecessary_box_returns, reason = "it is the same box")]
+    pub(super) fn trim(mut self: Box<Self>) -> Box<Self> {
+        *self = self.into_packed().into_driver();
+        self
+    }
+
+    fn into_packed(self) -> PackedDriver<S, E, L, T> {
+        let Self { replica, log, transport, inputs, worker, publisher, meter, tenancy, .. } = self;
+        let mut tenancy = tenancy.expect("only a host lets a replica rest");
+        tenancy.shrink();
         let worker = worker.pack().expect("the worker is idle");
         let (replica, intake, publisher) = (replica.pack(), inputs.into_intake(), publisher.pack());
-        Box::new(PackedDriver { replica, worker, log, transport, intake, publisher, meter, tenancy })
+        PackedDriver { replica, worker, log, transport, intake, publisher, meter, tenancy }
     }
 }
 
@@ -93,13 +106,17 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> PackedDriver<S, E,
         reason = "the task must not have room for either"
     )]
     pub(super) fn unpack(self: Box<Self>) -> Box<Driver<S, E, L, T>> {
-        let Self { replica, worker, log, transport, intake, publisher, meter, tenancy } = *self;
+        Box::new(self.into_driver())
+    }
+
+    fn into_driver(self) -> Driver<S, E, L, T> {
+        let Self { replica, worker, log, transport, intake, publisher, meter, tenancy } = self;
         let clock = Arc::clone(tenancy.clock());
         let replica = replica.unpack(clock.now());
         let publisher = publisher.unpack(&replica);
         let worker = WorkerPort::new(worker, Threads::Shared(tenancy.pools().clone()));
         let parts =
             DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy: Some(tenancy) };
-        Box::new(Driver::new(parts, worker))
+        Driver::new(parts, worker)
     }
 }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, Generation, Index, NodeId, PeerConnection, Role, Standing, Time, Transport};
-use tokio::sync::watch;
 
-use crate::cluster_version::PublishedUpgrade;
+use crate::handle::shared_status::SharedStatus;
 use crate::replica::Replica;
 use crate::replica::rest::Activity;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
@@ -28,10 +27,7 @@ pub(crate) struct PackedPublisher {
 }
 
 /// The node's end of what its handles read.
-struct StatusChannel {
-    status: watch::Sender<Status>,
-    upgrade: PublishedUpgrade,
-}
+struct StatusChannel(SharedStatus);
 
 /// The parts of a status that are compared to see whether it has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,14 +73,15 @@ const SHOWN_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
-    pub(crate) fn new(status: watch::Sender<Status>, upgrade: PublishedUpgrade) -> Self {
-        let (channel, next, look) = (StatusChannel { status, upgrade }, Time::ZERO, Time::ZERO);
+    pub(crate) fn new(status: SharedStatus) -> Self {
+        let (channel, next, look) = (StatusChannel(status), Time::ZERO, Time::ZERO);
         Self { channel, shown: None, next, stale: false, look, connections: 0 }
     }
 
     /// Only while it [is up to date](Self::is_up_to_date).
     pub(crate) fn pack(self) -> PackedPublisher {
         let Self { channel, next, look, .. } = self;
+        channel.0.shrink();
         PackedPublisher { channel, next, look }
     }
 
@@ -125,7 +122,7 @@ impl StatusPublisher {
         } else if !self.stale && now >= self.look {
             self.look = now + LOOKED_AT_EVERY;
             let status = status_of(replica, transport.peers());
-            self.channel.status.send_if_modified(|shown| {
+            self.channel.0.change(|shown| {
                 let is_news = *shown != status;
                 *shown = status;
                 is_news
@@ -142,9 +139,9 @@ impl StatusPublisher {
         shown: Published,
     ) {
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
-            self.channel.upgrade.set(replica.upgrade());
+            self.channel.0.set_upgrade(replica.upgrade());
         }
-        self.channel.status.send_replace(status_of(replica, transport.peers()));
+        self.channel.set(status_of(replica, transport.peers()));
         self.shown = Some(shown);
         self.stale = false;
         self.next = now + if replica.is_economising() { SHOWN_EVERY_IF_BUSY } else { SHOWN_EVERY };
@@ -153,7 +150,7 @@ impl StatusPublisher {
 
     /// The node stops: publishes its last status.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
-        self.channel.status.send_replace(ended(status_of(replica, Vec::new()), cause));
+        self.channel.set(ended(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
@@ -171,8 +168,15 @@ impl PackedPublisher {
 }
 
 impl StatusChannel {
+    fn set(&self, status: Status) {
+        self.0.change(|shown| {
+            *shown = status;
+            true
+        });
+    }
+
     fn end(&self, cause: &str) {
-        let ends = self.status.send_if_modified(|status| {
+        let ends = self.0.change(|status| {
             let ends = status.stopped.is_none();
             if ends {
                 *status = ended(status.clone(), cause);
@@ -180,7 +184,7 @@ impl StatusChannel {
             ends
         });
         if ends {
-            log_end(self.status.borrow().node, cause);
+            log_end(self.0.read(|status| status.node), cause);
         }
     }
 }
@@ -189,6 +193,7 @@ impl Drop for StatusChannel {
     /// A task that is dropped had no time to report its end.
     fn drop(&mut self) {
         self.end(RUNTIME_GONE);
+        self.0.close();
     }
 }
 

@@ -105,13 +105,18 @@ impl Mailbox {
         Poll::Ready(arrival)
     }
 
-    /// Whether there are arrivals. If not, the next one wakes this task, and so does a notice; until then no memory is kept for them.
+    /// Whether there are arrivals. If not, the next one wakes this task, and so does a notice.
     pub(crate) fn has_arrivals(&self, cx: &mut Context<'_>) -> bool {
         let mut mail = lock(&self.mail);
         mail.wakes(cx);
+        !mail.arrivals.is_empty()
+    }
+
+    /// Keeps no memory for arrivals to come, and lets none of them wait.
+    pub(crate) fn shrink(&self) {
+        let mut mail = lock(&self.mail);
         mail.unhurried = 0;
         mail.arrivals.shrink_to_fit();
-        !mail.arrivals.is_empty()
     }
 
     /// Lets so many of the engine's next messages wait.

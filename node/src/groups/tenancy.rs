@@ -268,11 +268,16 @@ impl Tenancy {
         members.quorum_holds(|member| member == settings.node || answers(member))
     }
 
+    /// The replica gives up its buffers, and with them its part of the budgets.
+    pub(crate) fn shrink(&mut self) {
+        self.shared_by = 0;
+        self.claim.0.mailbox.shrink();
+    }
+
     /// For a replica that is packed, with this engine: ready once the host has something for it, or it may no longer rest.
     pub(crate) fn poll_needed(&mut self, cx: &mut Context<'_>, engine: &impl Engine) -> Poll<()> {
         let post = &self.claim.0;
-        self.shared_by = 0;
-        if post.mailbox.has_arrivals(cx) || !self.rests {
+        if post.mailbox.has_arrivals(cx) {
             return Poll::Ready(());
         }
         let notices = post.mailbox.take_notices();

@@ -160,14 +160,14 @@ mod tests {
 
     use consensus_api::NoSnapshots;
     use futures::FutureExt;
-    use tokio::sync::watch;
 
     use super::*;
-    use crate::cluster_version::{PublishedUpgrade, Upgrade};
+    use crate::cluster_version::Upgrade;
     use crate::driver::status_publisher::StatusPublisher;
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
     use crate::handle::shared::Shared;
+    use crate::handle::shared_status::SharedStatus;
     use crate::options::Options;
     use crate::status::tests::follower;
 
@@ -175,11 +175,10 @@ mod tests {
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
         let options = Options::default();
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
-        let (status, statuses) = watch::channel(follower());
-        let upgrade = PublishedUpgrade::new(Upgrade::default());
-        let (watched, snapshots) = ((statuses, upgrade.clone()), Weak::<NoSnapshots>::new());
+        let (status, snapshots) =
+            (SharedStatus::new(follower(), Upgrade::default()), Weak::<NoSnapshots>::new());
         let shared =
-            Shared::new((&identity(), GroupId::ZERO), requests, budget, watched, &options, snapshots);
+            Shared::new((&identity(), GroupId::ZERO), requests, budget, status.clone(), &options, snapshots);
         let mut answer = pin!(ask(Node::new(shared)));
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");
@@ -189,7 +188,7 @@ mod tests {
                 None => break,
             }
         }
-        StatusPublisher::new(status, upgrade).end("the disk panicked");
+        StatusPublisher::new(status).end("the disk panicked");
         answer.now_or_never().expect("the node has ended").err().expect("no node answered")
     }
 

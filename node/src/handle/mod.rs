@@ -9,6 +9,7 @@ pub(crate) mod host_budget;
 pub(crate) mod request;
 pub(crate) mod share;
 pub(crate) mod shared;
+pub(crate) mod shared_status;
 mod supervision;
 pub(crate) mod ticket;
 
@@ -198,9 +199,8 @@ impl<S: StateMachine, D> Node<S, D> {
         let handed = self.encode(command).and_then(|Encoded { bytes: command, version }| {
             if !self.shared.is_in_force(version) {
                 self.shared
-                    .upgrade
-                    .borrow()
-                    .allows(version)
+                    .status
+                    .upgrade(|upgrade| upgrade.allows(version))
                     .unwrap_or_else(|| Err(about_to_agree(version)))?;
             }
             let bytes = self.shared.cost_of(command.len());
@@ -276,23 +276,23 @@ impl<S: StateMachine, D> Node<S, D> {
 
     /// How far the members are with an upgrade: the version that all of them run, and which of them run less than this one.
     pub fn upgrade(&self) -> Upgrade {
-        self.shared.upgrade.borrow().clone()
+        self.shared.status.upgrade(Upgrade::clone)
     }
 
     /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds. On a
     /// host with many busy groups, positions and members may be half a second old.
     pub fn status(&self) -> Status {
-        self.shared.status.borrow().clone()
+        self.shared.status.read(Status::clone)
     }
 
     /// The leader, as far as this node knows. Costs less than the whole [`status`](Self::status).
     pub fn known_leader(&self) -> Option<NodeId> {
-        self.shared.status.borrow().leader
+        self.shared.status.read(|status| status.leader)
     }
 
     /// The status as it changes.
     pub fn watch(&self) -> watch::Receiver<Status> {
-        self.shared.status.clone()
+        self.shared.status.watch()
     }
 
     /// Waits until this node knows a leader, itself or another.
@@ -300,6 +300,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// [`Error::Stopped`] when the node has stopped.
     pub async fn wait_for_leader(&self) -> Result<NodeId, Error> {
+        if let Some(leader) = self.known_leader() {
+            return Ok(leader);
+        }
         let mut status = self.watch();
         let settled = status.wait_for(|status| status.leader.is_some() || status.stopped.is_some()).await;
         settled.ok().and_then(|status| status.leader).ok_or_else(|| self.shared.stopped())

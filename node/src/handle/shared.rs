@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 use consensus_api::{
     ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
-use crate::cluster_version::PublishedUpgrade;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::channel::Sender;
 use crate::handle::request::Request;
+use crate::handle::shared_status::SharedStatus;
 use crate::options::Options;
 use crate::status::{RUNTIME_GONE, Status};
 
@@ -26,8 +26,7 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) request_bytes_max: usize,
     pub(crate) command_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
-    pub(crate) status: watch::Receiver<Status>,
-    pub(crate) upgrade: PublishedUpgrade,
+    pub(crate) status: SharedStatus,
 }
 
 /// What a request counts for beyond its own bytes.
@@ -38,7 +37,7 @@ impl<S: StateMachine> Shared<S> {
         (identity, group): (&Identity, GroupId),
         requests: Sender<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
-        (status, upgrade): (watch::Receiver<Status>, PublishedUpgrade),
+        status: SharedStatus,
         options: &Options,
         snapshots: Weak<dyn SnapshotStorage>,
     ) -> Self {
@@ -54,21 +53,20 @@ impl<S: StateMachine> Shared<S> {
             command_bytes_max: options.command_bytes_max,
             batch_bytes_max: options.batch_bytes_max(),
             status,
-            upgrade,
         }
     }
 
     /// Whether all members run this version of the state machine.
     #[inline]
     pub(crate) fn is_in_force(&self, machine: u32) -> bool {
-        machine == 0 || machine <= self.upgrade.borrow().agreed.machine
+        machine == 0 || machine <= self.status.upgrade(|upgrade| upgrade.agreed.machine)
     }
 
     /// Waits until all members run this version of the state machine, or until that is not to be expected soon.
     pub(crate) async fn comes_in_force(&self, machine: u32) -> Result<(), Error> {
-        let (mut status, mut allowed) = (self.status.clone(), None);
+        let (mut status, mut allowed) = (self.status.watch(), None);
         let is_decided = |status: &Status| {
-            allowed = self.upgrade.borrow().allows(machine);
+            allowed = self.status.upgrade(|upgrade| upgrade.allows(machine));
             allowed.is_some() || status.stopped.is_some()
         };
         drop(status.wait_for(is_decided).await);
@@ -121,13 +119,13 @@ impl<S: StateMachine> Shared<S> {
 
     /// As [`stopped`](Self::stopped), for a request that the node has dropped: the node is about to end, and reports the cause in a moment.
     pub(crate) async fn ended(&self) -> Error {
-        let mut status = self.status.clone();
+        let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;
         self.stopped()
     }
 
     pub(crate) fn stopped(&self) -> Error {
-        let cause = self.status.borrow().stopped.clone();
+        let cause = self.status.read(|status| status.stopped.clone());
         Error::Stopped { cause: cause.unwrap_or_else(|| RUNTIME_GONE.into()) }
     }
 }

@@ -43,6 +43,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// # Errors
     /// [`StartError`] when the log and the snapshot, or the options, do not fit together.
     pub fn recover(start: Start<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
+        Self::recover_as(start, recovered, false)
+    }
+
+    /// A replica that `is_hosted` is one of many on its host, in a group other than 0. It takes less memory from its first frame on.
+    pub(crate) fn recover_as(
+        start: Start<E::Options>,
+        recovered: Recovered,
+        is_hosted: bool,
+    ) -> Result<Self, StartError> {
         let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
         let Recovered { mut outline, mut notes, is_substitute, .. } = recovered;
         let (node, timing, flow, mut effects) = (identity.node, options.timing, options.flow, Effects::new());
@@ -71,7 +80,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             stopped: None,
             buffers: Buffers::default(),
             out: Outputs::default(),
-            cx: Context::new(identity, options.into(), (E::CAPABILITIES, engine.standing()), now),
+            cx: Context {
+                is_hosted,
+                ..Context::new(identity, options.into(), (E::CAPABILITIES, engine.standing()), now)
+            },
             engine,
             effects,
         };

@@ -29,11 +29,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.activity = activity;
     }
 
-    /// This replica is one of many on its host, in a group other than 0.
-    pub(crate) const fn set_hosted(&mut self) {
-        self.cx.is_hosted = true;
-    }
-
     pub(crate) const fn is_hosted(&self) -> bool {
         self.cx.is_hosted
     }

@@ -6,14 +6,12 @@ use consensus_api::{
     Clock, Engine, GroupId, LogStorage, Payload, SnapshotStorage, StartError, StateMachine, Transport,
 };
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tracing::Instrument;
 
 use crate::applier::Applier;
 use crate::applier::placement::Placement;
 use crate::applier::worker::PackedWorker;
 use crate::applier::worker_port::{Threads, WorkerPort};
-use crate::cluster_version::PublishedUpgrade;
 use crate::driver::inputs::Intake;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
@@ -21,6 +19,7 @@ use crate::groups::tenancy::Tenancy;
 use crate::handle::Node;
 use crate::handle::budget::Budget;
 use crate::handle::shared::Shared;
+use crate::handle::shared_status::SharedStatus;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::Meter;
 use crate::options::Options;
@@ -61,11 +60,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             proofreads,
         } = self;
         match &hosting {
-            Some(Hosting { interned, claim, .. }) => {
-                // Before its first frame, for which a node by itself takes a large block of memory.
-                if claim.0.group != GroupId::ZERO {
-                    replica.set_hosted();
-                }
+            Some(Hosting { interned, .. }) => {
                 replica.share(interned.options(&options), interned.form::<S::Command>());
             }
             None => replica.set_command_form(S::Command::form()),
@@ -82,8 +77,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             Budget::channel(options.request_bytes_max, post.map(|post| post.exchange.budget.clone()));
         let threads =
             post.map_or(Threads::Own(identity.node), |post| Threads::Shared(post.exchange.pools.clone()));
-        let (status, statuses) = watch::channel(status_of(&replica, transport.peers()));
-        let upgrade = PublishedUpgrade::new(replica.upgrade());
+        let status = SharedStatus::new(status_of(&replica, transport.peers()), replica.upgrade());
         let kept = Arc::downgrade(&snapshots);
         let worker = PackedWorker::new(applier, snapshots, runtime.clone(), (placement, proofreads));
         replica.log_time_passes(clock.now(), worker.log_time());
@@ -96,12 +90,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             transport,
             clock,
             intake: Intake::new(receiver, budget.clone()),
-            publisher: StatusPublisher::new(status, upgrade.clone()),
+            publisher: StatusPublisher::new(status.clone()),
             meter: Meter::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());
         let whose = (&identity, group.unwrap_or(GroupId::ZERO));
-        Ok(Node::new(Shared::new(whose, requests, budget, (statuses, upgrade), &options, kept)))
+        Ok(Node::new(Shared::new(whose, requests, budget, status, &options, kept)))
     }
 }
 

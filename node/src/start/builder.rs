@@ -257,9 +257,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         options.check(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
-        let initial_members =
-            hosting.iter().fold(initial_members, |members, it| it.interned.members(members));
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
+        let (cluster, initial_members) =
+            hosting.iter().fold((cluster, initial_members), |own, it| it.interned.cluster(own));
         let simulated = hosting.as_ref().and_then(|hosting| hosting.simulation_seed);
         let (incarnation, seed) =
             (Incarnation(simulated.map_or_else(draw, Ok)?), options.seed.map_or_else(draw, Ok)?);
@@ -307,7 +307,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             options: options.clone(),
             engine: engine.map_or_else(E::Options::default, |options| *options),
         };
-        let mut replica = Replica::<E, _, _>::recover(start, recovered)?;
+        let mut replica =
+            Replica::<E, _, _>::recover_as(start, recovered, group.is_some_and(|group| group != 0))?;
         replica.set_machine_version(applier.runs().machine);
         replica.set_thrifty(thrifty);
         replica.version_agreed(applier.cluster_version());

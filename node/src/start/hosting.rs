@@ -3,7 +3,7 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{Form, Membership, Payload};
+use consensus_api::{ClusterName, Form, Membership, Payload};
 
 use crate::groups::post::Claim;
 use crate::options::Options;
@@ -30,7 +30,7 @@ impl Hosting {
 #[derive(Default)]
 pub(crate) struct Interned {
     options: Mutex<Vec<Arc<Options>>>,
-    members: Mutex<Vec<Membership>>,
+    clusters: Mutex<Vec<(ClusterName, Membership)>>,
     forms: Mutex<Vec<(TypeId, Arc<Form>)>>,
 }
 
@@ -39,8 +39,9 @@ impl Interned {
         intern(&self.options, Arc::new(options.clone()))
     }
 
-    pub(crate) fn members(&self, members: Membership) -> Membership {
-        intern(&self.members, members)
+    /// Its name, and its initial members.
+    pub(crate) fn cluster(&self, cluster: (ClusterName, Membership)) -> (ClusterName, Membership) {
+        intern(&self.clusters, cluster)
     }
 
     pub(crate) fn form<C: Payload + 'static>(&self) -> Arc<Form> {
