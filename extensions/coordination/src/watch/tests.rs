@@ -140,7 +140,7 @@ fn a_watch_wakes_its_task_and_a_dropped_one_is_forgotten() {
     let mut watch = watches.watch("a", None);
     let put = |key| Command::Transaction(Transaction::new().then(Put::new(key, "1")));
     let changes = futures::executor::block_on(async {
-        let (changes, ()) = futures::join!(watch.next(), async {
+        let (changes, ()) = tokio::join!(watch.next(), async {
             apply(&mut store, 1, put("b"));
             apply(&mut store, 2, put("a"));
         });
