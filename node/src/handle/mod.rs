@@ -6,6 +6,7 @@ mod batch;
 pub(crate) mod budget;
 pub(crate) mod channel;
 pub(crate) mod host_budget;
+mod observation;
 pub(crate) mod request;
 pub(crate) mod share;
 pub(crate) mod shared;
@@ -25,17 +26,15 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
-use tokio::sync::{oneshot, watch};
 
-use crate::cluster_version::Upgrade;
 use crate::handle::request::{Request, WithAnswer};
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ReadFn, Written};
 use crate::read_level::ReadLevel;
 use crate::replica::NODE_STOPPED;
 use crate::reply::SessionAnswer;
-use crate::status::Status;
 
 /// A running node. Cheap to clone; it stops when the last clone is dropped, or at [`shutdown`](Self::shutdown).
 ///
@@ -272,49 +271,6 @@ impl<S: StateMachine, D> Node<S, D> {
                 Err(_) => Err(shared.ended().await),
             }
         }
-    }
-
-    /// How far the members are with an upgrade: the version that all of them run, and which of them run less than this one.
-    pub fn upgrade(&self) -> Upgrade {
-        self.shared.status.upgrade(Upgrade::clone)
-    }
-
-    /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds. On a
-    /// host with many busy groups, positions and members may be half a second old.
-    pub fn status(&self) -> Status {
-        self.shared.status.read(Status::clone)
-    }
-
-    /// The leader, as far as this node knows. Costs less than the whole [`status`](Self::status).
-    pub fn known_leader(&self) -> Option<NodeId> {
-        self.shared.status.read(|status| status.leader)
-    }
-
-    /// The status as it changes.
-    pub fn watch(&self) -> watch::Receiver<Status> {
-        self.shared.status.watch()
-    }
-
-    /// Waits until this node knows a leader, itself or another.
-    ///
-    /// # Errors
-    /// [`Error::Stopped`] when the node has stopped.
-    pub async fn wait_for_leader(&self) -> Result<NodeId, Error> {
-        if let Some(leader) = self.known_leader() {
-            return Ok(leader);
-        }
-        let mut status = self.watch();
-        let settled = status.wait_for(|status| status.leader.is_some() || status.stopped.is_some()).await;
-        settled.ok().and_then(|status| status.leader).ok_or_else(|| self.shared.stopped())
-    }
-
-    /// The former name of [`wait_for_leader`](Self::wait_for_leader).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `wait_for_leader`; `status().leader` does not wait")]
-    pub async fn leader(&self) -> Result<NodeId, Error> {
-        self.wait_for_leader().await
     }
 
     /// Stops the node in good order: it takes no more requests, finishes those under way (for a while), and closes the log. Returns once
