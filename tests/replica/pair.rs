@@ -30,7 +30,8 @@ pub(crate) fn mark(index: u64) -> SnapshotMark {
 pub(crate) fn member<E: Engine>(id: u64, count: u64, snapshot: Option<SnapshotMark>) -> SteppedReplica<E> {
     let mut store = Store::empty(STORE, false);
     store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
-    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), Options::default(), Time::ZERO)
+    let options = (Options::default(), E::Options::default());
+    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), options, Time::ZERO)
 }
 
 pub(crate) struct Pair<E: Engine> {
@@ -127,6 +128,7 @@ impl<E: Engine> Pair<E> {
 
     pub(crate) fn restart_follower(&mut self) {
         let (store, options) = (self.follower.store.clone(), Options::default());
+        let options = (options, E::Options::default());
         self.follower = SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), options, Time::ZERO);
         self.run(4);
     }

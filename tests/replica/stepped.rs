@@ -64,14 +64,13 @@ impl<E: Engine> SteppedReplica<E> {
         incarnation: Incarnation,
         mut store: Store,
         founders: Membership,
-        options: Options,
+        (options, engine): (Options, E::Options),
         now: Time,
     ) -> Self {
         store.log.crash();
         let cluster = ClusterName::new("stepped").unwrap();
         let identity = Identity { cluster, node: NodeId(id), engine: E::NAME, store: store.id, incarnation };
         let (snapshot, state) = store.snapshot.clone().unzip();
-        let engine = E::Options::default();
         let start = Start { identity, founders, snapshot, now, seed: now.0 + id, options, engine };
         let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
         let recovered = Recovered { store: store.id, outline, is_substitute, notes: Vec::new() };

@@ -146,6 +146,19 @@ pub(crate) fn thrift_that_always_fails_is_tried_less_and_less<E: Engine>() {
     assert!((1..=4).contains(&delayed), "{}: {delayed}", E::NAME);
 }
 
+#[cfg(feature = "multi-paxos")]
+#[test]
+fn no_entry_waits_if_the_quorum_is_all_members() {
+    let mut engine = quorate::MultiPaxosConfig::default();
+    engine.phase_2_quorum = Some(3);
+    let mut trio = Trio::<quorate::MultiPaxos>::with_all_options(0, (Options::default(), engine));
+    trio.decide(1, 1);
+    let leader = trio.leader_of(1);
+    for command in 10..100 {
+        assert!(write(&mut trio, leader, command, GAP), "{command}");
+    }
+}
+
 pub(crate) fn quick_reads_ask_one_follower_and_the_other_if_that_fails<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     (0..16).for_each(|_| assert!(read(&mut trio, leader), "{}", E::NAME));

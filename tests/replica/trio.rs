@@ -32,7 +32,7 @@ pub(crate) struct Trio<E: Engine> {
     piece_takes: Duration,
     /// Pieces on their way, and frames for a suspended node: time of arrival, sender, receiver.
     pieces: Vec<(Time, u64, u64, Frame)>,
-    options: Options,
+    options: (Options, E::Options),
     /// Commands that were answered.
     answered: BTreeSet<u8>,
     /// How many reads have had their turn.
@@ -56,6 +56,11 @@ impl<E: Engine> Trio<E> {
     }
 
     pub(crate) fn with_options(numbered: u128, options: Options) -> Self {
+        Self::with_all_options(numbered, (options, E::Options::default()))
+    }
+
+    /// With those of the engine, too.
+    pub(crate) fn with_all_options(numbered: u128, options: (Options, E::Options)) -> Self {
         let mut trio = Self {
             members: BTreeMap::new(),
             now: Time::ZERO + STEP,
