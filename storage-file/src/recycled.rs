@@ -9,7 +9,8 @@ use crate::disk::{File, Folder, is_full};
 use crate::segment::{self, UNFINISHED};
 use crate::shared::lock;
 
-const KEPT_MAX: usize = 4;
+/// So many files are kept of a log that one group has to itself.
+pub(crate) const KEPT_MAX: u64 = 4;
 
 /// The files that are kept. A start removes all of them.
 pub(crate) struct Recycled {
@@ -25,11 +26,11 @@ impl Recycled {
         Self { folder, segment_bytes, names: Mutex::default() }
     }
 
-    /// Removes the file of segment `seq` durably. Keeps it for reuse if it fits and no reader has it open.
-    pub(crate) fn dispose(&self, seq: u64, unread: Option<&dyn File>) -> io::Result<()> {
+    /// Removes the file of segment `seq` durably. Keeps it for reuse if it fits, no reader has it open, and fewer than `kept_max` are kept.
+    pub(crate) fn dispose(&self, seq: u64, unread: Option<&dyn File>, kept_max: u64) -> io::Result<()> {
         let name = segment::file_name(seq);
         let fits = |file: &dyn File| file.size().is_ok_and(|size| size == self.segment_bytes);
-        let is_kept = lock(&self.names).len() < KEPT_MAX && unread.is_some_and(fits);
+        let is_kept = (lock(&self.names).len() as u64) < kept_max && unread.is_some_and(fits);
         let kept = format!("{seq:016x}.recycled{UNFINISHED}");
         let gone = if is_kept { self.folder.rename(&name, &kept) } else { self.folder.remove(&name) };
         match &gone {

@@ -12,6 +12,7 @@ use crate::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::copy_guard;
 use crate::disk::{File, Folder};
 use crate::recovery;
+use crate::recycled::KEPT_MAX;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::shared::lock;
 use crate::spare;
@@ -207,6 +208,9 @@ impl Writer {
     fn remove_before(&self, oldest_needed: u64) {
         let (folder, segments, recycled) =
             (self.folder.clone(), self.segments.clone(), self.recycled.clone());
+        // Busy groups compact together, which frees all segments at once. A file that is not kept has to be filled with zeros again.
+        let kept_max =
+            KEPT_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
@@ -224,7 +228,7 @@ impl Writer {
                     }
                     // Each removal is durable before the next, so that a crash cannot bring back an older segment without the younger
                     // one.
-                    recycled.dispose(seq, file.as_deref().filter(|_| is_unread))
+                    recycled.dispose(seq, file.as_deref().filter(|_| is_unread), kept_max)
                 });
                 match removed {
                     Err(error) => {

@@ -67,6 +67,22 @@ fn a_large_group_is_overdue_until_it_compacts() {
 }
 
 #[test]
+fn groups_that_compact_together_leave_all_their_files_for_reuse() {
+    let disk = SimulatedDisk::new(2);
+    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(8)).unwrap();
+    let mut last = 0;
+    while host.overdue.is_empty() {
+        last += 1;
+        [1, 2].into_iter().for_each(|group| host.write(group, put([entry(last, 1, 700)])));
+    }
+    let before = segments(&disk).len();
+    [1, 2].into_iter().for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
+    let kept = disk.names(FOLDER).iter().filter(|name| name.ends_with(".recycled.new")).count();
+    // The first segment is a short file, of no use as a spare.
+    assert!(kept >= 7 && kept + segments(&disk).len() <= before, "{kept} of {before}");
+}
+
+#[test]
 fn a_large_group_that_never_compacts_is_copied_even_if_an_entry_is_longer_than_a_segment() {
     let disk = SimulatedDisk::new(3);
     let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(4)).unwrap();
