@@ -34,6 +34,7 @@
 
 mod accounts;
 mod auth;
+mod busy_poll;
 mod cluster;
 mod common_name;
 mod compaction;

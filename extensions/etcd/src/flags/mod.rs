@@ -102,6 +102,11 @@ fn is_off(value: &str) -> bool {
     matches!(value, "0" | "f" | "F" | "false" | "FALSE" | "False")
 }
 
+/// What Go takes for true.
+fn is_on(value: &str) -> bool {
+    matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True")
+}
+
 fn version() -> String {
     format!("quorate-etcd {}\nspeaks as etcd {}\n", env!("CARGO_PKG_VERSION"), quorate_etcd::VERSION)
 }
@@ -111,6 +116,9 @@ impl Flags {
     fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
         let is_off = value.is_empty() || entry.is_switch && is_off(value);
         match entry.effect {
+            Effect::Some { .. } if entry.is_switch && !is_off && !is_on(value) => {
+                return Err(format!("{given_as} is {value:?}: write true or false"));
+            }
             Effect::Some { .. } => {
                 self.values.insert(entry.name, value.to_owned());
             }
@@ -137,7 +145,7 @@ impl Flags {
     }
 
     fn is_on(&self, name: &str) -> bool {
-        self.given(name).is_some_and(|value| !is_off(value))
+        is_on(self.value(name))
     }
 
     /// # Errors

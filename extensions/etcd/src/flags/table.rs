@@ -26,6 +26,10 @@ const fn used(name: &'static str, default: &'static str, help: &'static str) -> 
     Entry { name, is_switch: false, effect: Effect::Some { default, help } }
 }
 
+const fn used_switch(name: &'static str, default: &'static str, help: &'static str) -> Entry {
+    Entry { name, is_switch: true, effect: Effect::Some { default, help } }
+}
+
 const fn idle(name: &'static str, why: &'static str) -> Entry {
     Entry { name, is_switch: false, effect: Effect::None(why) }
 }
@@ -93,16 +97,18 @@ pub(super) const TABLE: &[Entry] = &[
     used("cert-file", "", "the certificate for clients, in PEM; read again for each"),
     used("key-file", "", "its private key"),
     used("trusted-ca-file", "", "who signs the certificates that clients need; without it they need none"),
-    Entry {
-        name: "client-cert-auth",
-        is_switch: true,
-        effect: Effect::Some {
-            default: "false",
-            help: "whether clients need a certificate, which then names their user",
-        },
-    },
+    used_switch(
+        "client-cert-auth",
+        "false",
+        "whether clients need a certificate, which then names their user",
+    ),
     used("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
     used("bcrypt-cost", "10", "how hard passwords are to guess from their hashes, from 4 to 31"),
+    used_switch(
+        "busy-poll",
+        "true",
+        "whether it polls instead of sleeping while one client writes without a pause",
+    ),
     used("log-level", "info", "error, warn, info, debug or trace"),
     idle("snapshot-count", "a snapshot is taken after 256 MiB of log"),
     idle("max-snapshots", NO_FILE),

@@ -37,6 +37,17 @@ fn a_flag_has_one_dash_or_two_and_a_space_or_an_equals_sign() {
 }
 
 #[test]
+fn a_switch_has_its_default_and_takes_only_true_or_false() {
+    let polls = |arguments| settings(arguments).map(|settings| settings.server.busy_poll);
+    assert_eq!(
+        [polls(&[]), polls(&["--busy-poll"]), polls(&["--busy-poll="])],
+        [Ok(true), Ok(true), Ok(true)]
+    );
+    assert_eq!(polls(&["--busy-poll=false"]), Ok(false));
+    assert_eq!(polls(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
+}
+
+#[test]
 fn a_chart_of_etcds_is_understood() {
     let urls = "http://10.0.0.1:2380";
     let settings = settings(&[
