@@ -117,7 +117,9 @@ impl Outbox {
     /// The groups whose chores are due, and when the next are.
     fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
         let mut queues = locked(&self.queues);
-        queues.alarm = queues.by_group.values().map(|queue| queue.due).min();
+        // An alarm stays when its chores have got a ride. Otherwise each of the next ones would ring the bell.
+        let pending = queues.alarm.filter(|alarm| *alarm > now);
+        queues.alarm = queues.by_group.values().map(|queue| queue.due).chain(pending).min();
         let due = queues.by_group.iter().filter(|(_, queue)| queue.due <= now);
         (due.map(|(group, _)| *group).collect(), queues.alarm)
     }
@@ -185,5 +187,29 @@ impl Coordinator {
                     .spawn(async move { this.send_with(errands, Step::Collect(key), this.deadline()).await });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn chores_that_get_their_rides_wake_the_courier_once_for_each_linger() {
+        let (outbox, group) = (Outbox::default(), GroupId(1));
+        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, home: Bytes::new() };
+        let rings_at = |now: Time| {
+            outbox.push(group, Chore::Settle(name.clone()), None, now + LINGER);
+            assert_eq!(outbox.take(group).chores.len(), 1);
+            outbox.bell.notified().now_or_never().is_some()
+        };
+        let alarm = Time::ZERO + LINGER;
+        assert!(rings_at(Time::ZERO));
+        assert_eq!(outbox.due(Time::ZERO), (Vec::new(), Some(alarm)));
+        assert!(!rings_at(Time::ZERO + LINGER / 2));
+        assert_eq!(outbox.due(alarm), (Vec::new(), None));
+        assert!(rings_at(alarm));
     }
 }

@@ -5,6 +5,7 @@ mod outcomes;
 mod tail_map;
 #[cfg(test)]
 pub(crate) mod tests;
+mod version_map;
 mod versions;
 
 use std::time::Duration;

@@ -5,8 +5,9 @@ use std::ops::Bound;
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// When the tail has so many entries, half of them move to the tree.
-const TAIL_MAX: usize = 32;
+/// When the tail has so many entries, all but the last few move to the tree.
+const TAIL_MAX: usize = 128;
+const TAIL_KEPT: usize = 16;
 
 /// A persistent tree, and a short sorted list of the greatest keys.
 ///
@@ -40,7 +41,7 @@ impl<K: Ord + Clone, V: Clone> TailMap<K, V> {
             Some(Err(at)) => self.tail.insert(at, (key, value)),
         }
         if self.tail.len() >= TAIL_MAX {
-            self.tree.extend(self.tail.drain(..TAIL_MAX / 2));
+            self.tree.extend(self.tail.drain(..TAIL_MAX - TAIL_KEPT));
         }
     }
 

@@ -1,13 +1,12 @@
 //! [`Versions`]: the values of keys by time. *Patterns of Distributed Systems*, "Versioned Value".
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
 use crate::tablet::tail_map::TailMap;
-use crate::tablet::take_where;
+use crate::tablet::version_map::VersionMap;
 use crate::time::HybridTime;
 
 /// What a version takes in memory besides its key and value, roughly.
@@ -16,7 +15,7 @@ const VERSION_BYTES: u64 = 160;
 /// Every value that a key has had since the horizon.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
-    values: OrdMap<(Bytes, HybridTime), Write>,
+    values: VersionMap,
     /// The writes that replaced a version, oldest first.
     replacements: TailMap<(HybridTime, Bytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
@@ -39,13 +38,8 @@ impl Versions {
 
     /// The newest version at or before `moment`.
     pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Version {
-        let found = self.stored(key, moment);
+        let found = self.values.at(key, moment);
         found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
-    }
-
-    fn stored(&self, key: &Bytes, moment: HybridTime) -> Option<(HybridTime, &Write)> {
-        let ((found, time), write) = self.values.get_prev(&(key.clone(), moment))?;
-        (found == key).then_some((*time, write))
     }
 
     /// Adds a version, which is the key's newest.
@@ -53,7 +47,7 @@ impl Versions {
         if mutated("versions/deletion-ignored") {
             let Write(Some(_)) = write else { return };
         }
-        match self.stored(&key, HybridTime::MAX) {
+        match self.values.at(&key, HybridTime::MAX) {
             Some((_, Write(Some(replaced)))) => {
                 let bytes = VERSION_BYTES + (key.len() + replaced.len()) as u64;
                 self.history_bytes += bytes;
@@ -63,7 +57,7 @@ impl Versions {
             // A deletion goes together with the value that it replaced.
             _ => {}
         }
-        self.values.insert((key, time), write);
+        self.values.insert(key, time, write);
     }
 
     /// The log time at which the oldest version that is kept was replaced.
@@ -85,18 +79,17 @@ impl Versions {
             let (time, key) = (*time, key.clone());
             self.history_bytes = self.history_bytes.saturating_sub(*bytes);
             self.replacements.remove(&(time, key.clone()));
-            let newer = (key.clone(), time);
-            let older = self.values.range((key, HybridTime::ZERO)..newer.clone()).next_back();
-            let is_deletion = self.values.get(&newer) == Some(&Write(None));
-            let mut older = older.map(|(older, _)| older.clone());
+            let is_deletion = self.values.at(&key, time) == Some((time, &Write(None)));
+            let mut older =
+                time.previous().and_then(|before| self.values.at(&key, before)).map(|(older, _)| older);
             if mutated("versions/deleted-value-returns") {
                 older = older.filter(|_| !is_deletion);
             }
             if let Some(older) = older {
-                self.values.remove(&older);
+                self.values.remove(&key, older);
             }
             if is_deletion {
-                self.values.remove(&newer);
+                self.values.remove(&key, time);
                 if mutated("versions/deletion-leaves-horizon") {
                     continue;
                 }
@@ -108,7 +101,7 @@ impl Versions {
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let values = take_where(&mut self.values, |(key, _)| **key >= *at);
+        let values = self.values.split_off(at);
         let replacements = self.replacements.take_where(|(_, key)| **key >= *at);
         let history_bytes = replacements.entries().map(|(_, replacement)| replacement.bytes).sum();
         self.history_bytes = self.history_bytes.saturating_sub(history_bytes);
