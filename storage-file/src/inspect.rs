@@ -198,7 +198,7 @@ impl Inspection {
             found.or_else(|refusal| Err(validation::naming(refusal, validation::store_of(folder)?)))?;
         for (id, log) in recovery.logs.iter() {
             let of_group = (id != LogId::FIRST).then(|| groups::folder_name(id, owner.store));
-            let newest = snapshots::verify(&SnapshotFolder { root: self.folder.clone(), of_group })?;
+            let newest = snapshots::verify(&SnapshotFolder::new(self.folder.clone(), of_group))?;
             let marked = log.outline.snapshot_index();
             if newest < marked {
                 return Err(

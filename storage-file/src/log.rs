@@ -178,7 +178,7 @@ impl FileLog {
 
     pub(crate) fn file_snapshots(&self) -> FileSnapshots {
         FileSnapshots {
-            home: SnapshotFolder { root: self.resources.folder.clone(), of_group: None },
+            home: SnapshotFolder::new(self.resources.folder.clone(), None),
             io_thread: self.resources.background.clone(),
             recycled: self.resources.recycled.clone(),
             begun: self.snapshots_begun.clone(),

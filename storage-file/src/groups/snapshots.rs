@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use consensus_api::{
@@ -22,6 +22,8 @@ pub(super) struct GroupSnapshots {
     id: LogId,
     store: StoreId,
     folders: Arc<SnapshotFolders>,
+    /// Made with the first snapshot that is written.
+    files: OnceLock<Box<FileSnapshots>>,
 }
 
 /// What the snapshots of all groups share. It holds nothing of the log, so that it does not keep the folder locked.
@@ -39,19 +41,19 @@ impl SnapshotFolders {
 
     fn of(&self, id: LogId, store: StoreId) -> FileSnapshots {
         let FileSnapshots { home, io_thread, recycled, begun } = &self.first;
-        let home = SnapshotFolder { root: home.root.clone(), of_group: Some(folder_name(id, store)) };
+        let home = SnapshotFolder::new(home.root.clone(), Some(folder_name(id, store)));
         FileSnapshots { home, io_thread: io_thread.clone(), recycled: recycled.clone(), begun: begun.clone() }
     }
 }
 
 impl GroupSnapshots {
     pub(super) fn of(shared: &SharedLog, id: LogId) -> Self {
-        Self { id, store: shared.store, folders: shared.snapshot_folders.clone() }
+        Self { id, store: shared.store, folders: shared.snapshot_folders.clone(), files: OnceLock::new() }
     }
 
-    fn files(&self) -> FileSnapshots {
+    fn files(&self) -> &FileSnapshots {
         lock(&self.folders.logs).insert(self.id);
-        self.folders.of(self.id, self.store)
+        self.files.get_or_init(|| Box::new(self.folders.of(self.id, self.store)))
     }
 }
 
