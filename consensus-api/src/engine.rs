@@ -85,6 +85,10 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Appends to `out` what a leader knows of each other member. A follower appends nothing.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
+    /// Asks the processor for what the next step needs outside of this value.
+    #[doc(hidden)]
+    fn prefetch_parts(&self) {}
+
     /// How many voters must hold an entry before it is committed; a majority by default. A thrifty leader sends to so many at once, itself
     /// included.
     fn commit_quorum(&self) -> usize {

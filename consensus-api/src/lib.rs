@@ -72,6 +72,8 @@ pub mod mutation;
 mod options;
 mod payload;
 mod position;
+#[doc(hidden)]
+pub mod prefetch;
 mod prng;
 mod queryable;
 pub mod quorum;

@@ -120,6 +120,10 @@ pub trait LogStorage: Send + 'static {
     /// A reader. Cheap to make, and independent of the writer. Called after [`attach`](Self::attach).
     fn reader(&self) -> Self::Reader;
 
+    /// Asks the processor for what the next calls need outside of this value.
+    #[doc(hidden)]
+    fn prefetch_parts(&self) {}
+
     /// The snapshots beside this log. Without snapshots the log is never compacted and grows for ever.
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
         Box::new(NoSnapshots)

@@ -59,7 +59,6 @@ mod message;
 mod meter;
 mod options;
 mod panics;
-mod prefetch;
 mod read_level;
 mod replica;
 mod reply;

@@ -1,9 +1,10 @@
 //! [`Logs`]: the shape and the index of every log in a folder. A folder of a single node has one, that of group 0.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use consensus_api::mutation::mutated;
+use consensus_api::prefetch::prefetch;
 use consensus_api::{GroupId, LogSummary, Op};
 
 use crate::batch::Section;
@@ -25,7 +26,8 @@ pub(crate) struct Log {
 pub(crate) struct Logs {
     /// Group 0, which always exists.
     pub(crate) first: Log,
-    others: BTreeMap<GroupId, Box<Log>>,
+    /// One table, whereas the nodes of a tree would each lie in another page.
+    others: HashMap<GroupId, Box<Log>>,
     /// Grows with each removal, and is at least the number of every log.
     removals: u64,
     /// The log of the last entry in the index.
@@ -61,7 +63,19 @@ impl Logs {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &Log)> {
         let others =
             self.others.iter().map(|(group, log)| (LogId { group: *group, number: log.number }, &**log));
+        let mut others: Vec<_> = others.collect();
+        others.sort_unstable_by_key(|(id, _)| id.group);
         [(LogId::FIRST, &self.first)].into_iter().chain(others)
+    }
+
+    /// Asks the processor for the logs that these parts name, so that their cache misses overlap. Returns those logs.
+    pub(crate) fn prefetch(&self, parts: &[Part]) -> Vec<&Log> {
+        let named = |part: &Part| {
+            if let Part::Log(LogOp::Select(id)) = part { self.of_group(id.group) } else { None }
+        };
+        let logs: Vec<_> = parts.iter().filter_map(named).collect();
+        logs.iter().copied().for_each(prefetch);
+        logs
     }
 
     /// Applies the parts of a batch to the summaries, and creates and removes logs.

@@ -86,6 +86,20 @@ fn on_hosts_with_few_groups_at_work_no_follower_lags<E: Engine>() {
     assert_eq!(laggards(&mut cluster, &[1, 2]), []);
 }
 
+fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Engine>() {
+    let mut cluster = resting::<E>(7);
+    let leader = cluster.leader(1).unwrap();
+    for gap_ms in (1..8).cycle().take(20) {
+        for _ in 0..2 {
+            cluster.run_for(Duration::from_millis(gap_ms));
+            cluster.write(leader, 1);
+        }
+        cluster.run_for(HEARTBEAT / 3);
+        let applied: Vec<_> = cluster.applied(1).into_values().collect();
+        assert_eq!(applied, [applied[0]; 3]);
+    }
+}
+
 /// The groups that host 3 does not lead, if some of them rely on it.
 fn led_by_others<E: Engine>(cluster: &Cluster<E>, surplus: &[(u32, NodeId)]) -> Vec<u32> {
     let led: Vec<_> = surplus.iter().filter(|(group, _)| cluster.leader(*group) != Some(NodeId(3))).collect();
@@ -157,6 +171,7 @@ fn every_law_holds_on_busy_hosts_under_each_fault<E: Engine>() {
 with_leaders! {
     one_follower_gets_its_entries_late_and_has_all_when_the_writes_end,
     on_hosts_with_few_groups_at_work_no_follower_lags,
+    followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat,
     if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
     a_read_at_a_follower_whose_entries_wait_is_quick,
     a_compaction_takes_no_entries_away_that_wait_for_a_follower,

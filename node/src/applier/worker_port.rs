@@ -3,6 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
+use consensus_api::prefetch::prefetch;
 use consensus_api::{Failure, NodeId, SnapshotStorage, StateMachine};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -16,7 +17,6 @@ use crate::applier::worker::{ApplyWorkOf, Feedback, PackedWorker, Work, Worker};
 use crate::handle::ticket::ReadTicket;
 use crate::options::ApplyOn;
 use crate::panics::caught;
-use crate::prefetch::prefetch;
 use crate::replica::ApplyWork;
 
 pub(crate) struct WorkerPort<S: StateMachine> {

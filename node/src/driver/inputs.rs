@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use consensus_api::prefetch::prefetch;
 use consensus_api::{Arrival, Entry, Error, LogStorage, StateMachine, StorageError, Transport, WriteSeq};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
@@ -17,8 +18,8 @@ use crate::handle::budget::Budget;
 use crate::handle::channel::Receiver;
 use crate::handle::request::Request;
 use crate::handle::share::Issuer;
-use crate::prefetch::prefetch_room;
 use crate::replica::Load;
+use crate::replica::locality::free;
 use crate::status::RUNTIME_GONE;
 
 /// Entries being read from the log, and their purpose.
@@ -117,12 +118,19 @@ impl<S: StateMachine> Inputs<S> {
         }
     }
 
-    pub(crate) fn prefetch_parts(&self) {
+    #[inline]
+    pub(crate) fn prefetch_parts(&self, leads: bool) {
+        if leads {
+            self.issuer.prefetch_parts();
+            prefetch(&*self.intake.budget);
+        }
         self.intake.from_handles.prefetch_parts();
-        self.readiness.worker.prefetch_parts();
-        prefetch_room(&self.requests, 1);
-        prefetch_room(&self.arrivals, 2);
-        prefetch_room(&self.feedback, 1);
+    }
+
+    pub(crate) fn free_buffers(&mut self) {
+        free(&mut self.requests);
+        free(&mut self.arrivals);
+        free(&mut self.feedback);
     }
 
     pub(crate) fn load(&mut self, loading: Loading) {
@@ -165,10 +173,10 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Collects new events, and returns whether there are any. `log` is passed only if it may have news: while nothing is being written it
-    /// has none, and need not wake the task. `transport` is passed only if frames are wanted.
+    /// has none, and need not wake the task. `transport` is passed only if frames are wanted. An idle worker reports nothing.
     pub(crate) fn poll(
         &mut self,
-        takes_requests: bool,
+        (takes_requests, is_worker_busy): (bool, bool),
         mut transport: Option<&mut impl Transport>,
         log: Option<&mut impl LogStorage>,
     ) -> bool {
@@ -182,7 +190,9 @@ impl<S: StateMachine> Inputs<S> {
         {
             self.arrivals.push(arrival);
         }
-        poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
+        if is_worker_busy {
+            poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
+        }
         if let Some(from_chunks) = &mut self.from_chunks {
             poll_many(from_chunks, &mut self.readiness.chunks, &mut self.chunk_reports);
         }
@@ -270,8 +280,9 @@ mod tests {
         let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
         let mut inputs = Inputs::<Idle>::new(Intake::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut comes =
-            |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);
+        let mut comes = |inputs: &mut Inputs<Idle>| {
+            inputs.poll((true, true), Some(&mut transport), None::<&mut MemoryLog>)
+        };
         for _ in 0..2 {
             assert!(!comes(&mut inputs));
             let range = Index(1)..Index(2);

@@ -42,7 +42,6 @@ use crate::driver::timer::DriverTimer;
 use crate::groups::tenancy::Tenancy;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::{Meter, Reading};
-use crate::prefetch::prefetch;
 use crate::replica::Replica;
 
 /// A running node.
@@ -156,7 +155,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             let tells = self.replica.is_writing() && !self.is_log_ignored || self.log.room() != Room::Ample;
             // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
             let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
-            let came = self.inputs.poll(takes_requests, transport, tells.then_some(&mut self.log));
+            let is_worker_busy =
+                self.tenancy.is_none() || !self.worker.is_idle() || self.replica.awaits_worker();
+            let came =
+                self.inputs.poll((takes_requests, is_worker_busy), transport, tells.then_some(&mut self.log));
             if !came && !again {
                 if self.replica.has_urgent_news() {
                     self.yield_once(cx);
@@ -219,10 +221,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     fn begin_turn(&mut self, task: &Waker) {
-        if self.tenancy.is_some() {
-            prefetch(self);
-            self.prefetch_parts();
-        }
+        self.prefetch();
         if !self.task.will_wake(task) {
             self.task.clone_from(task);
             self.inputs.wakes(task, self.tenancy.is_some());
@@ -236,14 +235,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.inputs.expect_log();
         }
         self.is_log_ignored = false;
-    }
-
-    fn prefetch_parts(&self) {
-        self.tenancy.iter().for_each(Tenancy::prefetch_parts);
-        self.inputs.prefetch_parts();
-        self.timer.prefetch_parts();
-        self.replica.prefetch_parts();
-        self.worker.prefetch_parts();
     }
 
     fn read_clocks(&mut self) -> (Time, LogTime) {

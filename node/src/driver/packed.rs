@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use consensus_api::{Arrival, Engine, LogStorage, StateMachine, Time, Transport};
+use consensus_api::prefetch::{prefetch, prefetch_pages};
+use consensus_api::{Arrival, Engine, LogStorage, Role, StateMachine, Time, Transport};
 
 use crate::applier::worker::PackedWorker;
 use crate::applier::worker_port::{Threads, WorkerPort};
@@ -27,6 +28,28 @@ pub(crate) struct PackedDriver<S: StateMachine, E, L, T> {
 }
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
+    /// At the start of a turn: asks the processor for what the turn is likely to need.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        prefetch_pages(self);
+        let Some(tenancy) = &self.tenancy else { return };
+        prefetch(self);
+        let leads = self.replica.standing().role == Role::Leader;
+        tenancy.prefetch_parts();
+        self.timer.prefetch_parts();
+        self.inputs.prefetch_parts(leads);
+        // A follower that waits for its log only acknowledges.
+        let does_more = leads || !self.replica.is_writing();
+        if does_more {
+            self.replica.prefetch_parts();
+            self.worker.prefetch_parts();
+        }
+        self.log.prefetch_parts();
+        if does_more {
+            self.replica.prefetch_next_entry();
+        }
+    }
+
     /// Takes in what the host wants and has heard.
     #[inline]
     pub(super) fn take_notices(&mut self, now: Time) {
@@ -50,6 +73,10 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     pub(super) fn end_turn(&mut self) -> bool {
         let Some(tenancy) = &mut self.tenancy else { return false };
         tenancy.end_turn(&mut self.replica);
+        if self.replica.is_economising() {
+            self.replica.free_buffers();
+            self.inputs.free_buffers();
+        }
         let (now, rests) = (self.replica.now(), self.replica.activity() == Activity::Resting);
         let mut is_idle = || {
             self.replica.may_pack()

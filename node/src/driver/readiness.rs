@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::prefetch::prefetch;
+use consensus_api::prefetch::prefetch_start;
 
 /// The waker for one source. Only a source that has used it is polled again, because polling often costs more than what the source brings.
 pub(crate) struct Readiness {
@@ -51,8 +51,9 @@ impl Readiness {
         Self { flag: None, waker: task.clone(), may_have_more: true }
     }
 
+    #[inline]
     pub(crate) fn prefetch_parts(&self) {
-        self.flag.iter().for_each(|flag| prefetch(&flag.is_set));
+        self.flag.iter().for_each(|flag| prefetch_start(&flag.is_set));
     }
 
     /// From now on it wakes this task. If that is another one than before, the source gets the new waker when it is polled next.

@@ -26,6 +26,7 @@ impl DriverTimer {
         self.source.wakes(task);
     }
 
+    #[inline]
     pub(crate) fn prefetch_parts(&self) {
         self.source.prefetch_parts();
     }

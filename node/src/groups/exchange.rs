@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
-use consensus_api::{Clock, GroupId, NodeId, Prng, Time, Timing, Transport};
+use consensus_api::{Clock, NodeId, Prng, Time, Timing, Transport};
 use tokio::sync::Notify;
 
 use crate::applier::pool::Pools;
 use crate::groups::link::{Link, Signal};
-use crate::groups::mailbox::Mailbox;
+use crate::groups::mailbox::Mailboxes;
 use crate::groups::outbox::Outbox;
 use crate::handle::host_budget::HostBudget;
 use crate::panics::lock;
@@ -28,7 +28,7 @@ pub(crate) struct Exchange {
     pub(crate) stopped: OnceLock<Arc<str>>,
     /// Notified when a mailbox is gone.
     pub(crate) departures: Notify,
-    pub(crate) mailboxes: Mutex<BTreeMap<GroupId, Arc<Mailbox>>>,
+    pub(crate) mailboxes: Mutex<Mailboxes>,
     pub(crate) peers: Mutex<Peers>,
     /// `None` once the host has ended.
     pub(crate) transport: Mutex<Option<Box<dyn Transport>>>,

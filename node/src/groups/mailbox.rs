@@ -1,11 +1,13 @@
 //! [`Mailbox`]: what has come for one group, and what its host wants of it.
 
-use std::sync::Mutex;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Generation, NodeId, SmallQueue, Time};
+use consensus_api::prefetch::prefetch_task;
+use consensus_api::{Arrival, Generation, GroupId, NodeId, SmallQueue, Time};
 
 use crate::message::peer_message;
 use crate::panics::lock;
@@ -17,6 +19,16 @@ const ALL_BYTES_MAX: usize = 512 << 20;
 const BYTES_MIN: usize = 4 << 10;
 /// A head keeps its whole bundle in memory, which no limit counts. So the heads behind so many are copied.
 const SLICES_MAX: usize = 8;
+
+/// One table, whereas the nodes of a tree would each lie in another page.
+pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
+
+/// By ascending group: a simulation needs the same order in every run.
+pub(crate) fn in_order(mailboxes: &Mailboxes) -> impl Iterator<Item = (GroupId, &Mailbox)> {
+    let mut all: Vec<_> = mailboxes.iter().map(|(group, mailbox)| (*group, &**mailbox)).collect();
+    all.sort_unstable_by_key(|(group, _)| *group);
+    all.into_iter()
+}
 
 /// What a host wants of a replica, as bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,6 +144,11 @@ impl Mailbox {
     /// The replica finds the notices with its next round. It is not woken for them.
     pub(crate) fn leave(&self, notices: Notices) {
         self.notices.fetch_or(notices.0, Ordering::AcqRel);
+    }
+
+    /// Asks the processor for the task that a delivery wakes.
+    pub(crate) fn prefetch_parts(&self) {
+        lock(&self.mail).waker.iter().for_each(prefetch_task);
     }
 
     pub(crate) fn wake(&self) {

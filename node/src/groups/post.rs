@@ -1,6 +1,6 @@
 //! [`Post`]: the transport of one group of a host. [`Claim`]: its hold on the group's number.
 
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use consensus_api::mutation::mutated;
+use consensus_api::prefetch::prefetch;
 use consensus_api::{Clock, Engine, Generation, GroupId, Index, Membership, Role, Standing, Time};
 
 use crate::applier::pool::Pools;
@@ -23,7 +24,6 @@ use crate::groups::mailbox::Notices;
 use crate::groups::post::Claim;
 use crate::groups::tenancy::listings::Listed;
 use crate::panics::lock;
-use crate::prefetch::prefetch;
 use crate::replica::Replica;
 use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
@@ -145,6 +145,7 @@ impl Tenancy {
         notices.has(Notices::STOP)
     }
 
+    #[inline]
     pub(crate) fn prefetch_parts(&self) {
         prefetch(&*self.claim.0.mailbox);
     }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::SmallQueue;
+use consensus_api::prefetch::prefetch;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
 use crate::panics::lock;
-use crate::prefetch::prefetch;
 
 /// The one sender that keeps the channel open.
 pub(crate) enum Sender<T> {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::{fmt, mem};
 
+use consensus_api::prefetch::prefetch_start;
+
 /// Bytes of the budget. They return to it when this is dropped, however the request ends.
 pub(crate) struct Share {
     bytes: usize,
@@ -15,11 +17,16 @@ pub(crate) struct Share {
 pub(crate) struct Issuer(Arc<Release>);
 
 /// Returns so many bytes to the budget.
-type Release = Box<dyn Fn(usize) + Send + Sync>;
+type Release = dyn Fn(usize) + Send + Sync;
 
 impl Issuer {
     pub(crate) fn new(release: impl Fn(usize) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Box::new(release)))
+        Self(Arc::new(release))
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_parts(&self) {
+        prefetch_start(&*self.0);
     }
 
     /// The share of a request that has taken so many bytes.

@@ -1,6 +1,6 @@
 //! [`Task`]: the one task of a host. It sorts what arrives into mailboxes, drives the storage, sends the bundles, and keeps the pulses going.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
+use consensus_api::prefetch::prefetch;
 use consensus_api::{Arrival, Frame, GroupId, NodeId, Time};
 use futures::FutureExt;
 use tokio::sync::{oneshot, watch};
@@ -16,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 use crate::driver::timer::DriverTimer;
 use crate::groups::bundle::{self, Item, Items};
 use crate::groups::link::{Consequence, Signal, Trust};
-use crate::groups::mailbox::{Mailbox, Notices};
+use crate::groups::mailbox::{Mailboxes, Notices, in_order};
 use crate::host::host_state::HostState;
 use crate::panics::{lock, message};
 use crate::status::RUNTIME_GONE;
@@ -32,8 +33,6 @@ const BUSY_GROUPS: usize = 8;
 const BUSY_FRAMES_PER_SECOND: u128 = 2_000;
 /// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
 const UNUSED_TIMEOUTS: u32 = 10;
-
-type Mailboxes = BTreeMap<GroupId, Arc<Mailbox>>;
 
 pub(super) struct Task {
     state: Arc<HostState>,
@@ -78,7 +77,7 @@ impl Task {
                 message(&*panic)
             ));
             self.stop_all();
-            lock(&exchange.mailboxes).values().for_each(|mailbox| mailbox.wake());
+            in_order(&lock(&exchange.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());
             poll_fn(|cx| state.poll_end(cx)).await;
         }
         // Closing a log waits for a sync.
@@ -191,18 +190,26 @@ impl Task {
 
     fn tell_others(&self, arrival: &Arrival, mailboxes: &Mailboxes) {
         let bytes = &self.state.exchange.counts.mail_bytes;
-        mailboxes.range(GroupId(1)..).for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
+        let others = in_order(mailboxes).filter(|(group, _)| *group != GroupId::ZERO);
+        others.for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
     }
 
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
         let state = self.state.clone();
         let (exchange, mut answers) = (&state.exchange, self.answers(from));
         answers |= mutated("host/rests-towards-anybody");
-        for item in Items::of(bundle) {
+        let items: Vec<_> = Items::of(bundle).collect();
+        // In passes over all items, so that the cache misses of many groups overlap.
+        let mailbox_of =
+            |item: &_| if let Ok(Item::Frame(group, _)) = item { mailboxes.get(group) } else { None };
+        let addressed: Vec<_> = items.iter().map(mailbox_of).collect();
+        addressed.iter().flatten().for_each(|mailbox| prefetch(&***mailbox));
+        addressed.iter().flatten().for_each(|mailbox| mailbox.prefetch_parts());
+        for (item, mailbox) in items.into_iter().zip(addressed) {
             match item {
                 // Frames for a group that does not run here are lost, which engines are safe under.
-                Ok(Item::Frame(group, frame)) => {
-                    let Some(mailbox) = mailboxes.get(&group) else { continue };
+                Ok(Item::Frame(_, frame)) => {
+                    let Some(mailbox) = mailbox else { continue };
                     self.frames = self.frames.saturating_add(u32::from(!frame.body.is_empty()));
                     if !answers {
                         mailbox.leave(Notices::WAKE);
@@ -356,7 +363,7 @@ impl Task {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
             let state = self.state.clone();
             let mailboxes = lock(&state.exchange.mailboxes);
-            mailboxes.keys().for_each(|group| self.notify(*group, Notices::STOP, &mailboxes));
+            in_order(&mailboxes).for_each(|(group, _)| self.notify(group, Notices::STOP, &mailboxes));
         }
     }
 }

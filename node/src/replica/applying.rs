@@ -50,9 +50,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.requests.given_before(self.apply.queue.next());
         // A node that waits to be added does not know yet which members a snapshot would have to record.
-        let is_member = !self.engine.membership().voters().is_empty();
+        let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
         // Nor may a snapshot hold what this node's log does not.
-        if is_member && self.apply.queue.next() <= durable.next() && self.apply.queue.snapshot_due() {
+        if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.snapshot_due() {
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }

@@ -59,14 +59,16 @@ pub(crate) struct Economy {
     pub(crate) ticks_from: Time,
     /// A follower has sent a request, and may wait for the commit index until then.
     pub(crate) is_followed_until: Time,
+    /// Otherwise the commit index gets no message of its own before this, even if the host is not busy.
+    pub(crate) notices_from: Time,
 }
 
 /// Size of the blocks of memory that headers of frames are cut from.
 const HEADS_BYTES: usize = 4 << 10;
-/// The same on a host, which copies each header at once: so a small block is used again and again.
+/// The same on a host, which copies each header at once: so a small block will do.
 const HOSTED_HEADS_BYTES: usize = 320;
 /// Room for the usual header.
-pub(crate) const HEAD_BYTES: usize = 160;
+const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(

@@ -8,6 +8,7 @@ mod applying;
 mod arrivals;
 pub(crate) mod context;
 mod effects;
+pub(crate) mod locality;
 pub(crate) mod log;
 pub(crate) mod members;
 mod membership;
@@ -39,10 +40,9 @@ pub use outputs::{
 pub use recovery::Start;
 
 use crate::message::digest;
-use crate::prefetch::prefetch_room;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
-use crate::replica::context::{Context, HEAD_BYTES, hand_on};
+use crate::replica::context::{Context, hand_on};
 use crate::replica::log::LogState;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::requests::Requests;
@@ -213,7 +213,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.answer_snapshot_waiters(&mut self.cx);
         self.apply_committed();
         if !self.defers_commit_notice && self.has_news() {
-            self.step(Event::Lull);
+            self.send_commit_notice();
         }
     }
 
@@ -273,23 +273,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Self { cx, requests, out, .. } = self;
         let uncollected = cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
-    }
-
-    /// Asks the processor for what a write needs outside of this value.
-    #[inline]
-    pub(crate) fn prefetch_parts(&self) {
-        // A few voters are kept in one allocation with their disks, which take seven times their room.
-        prefetch_room(self.engine.membership().voters(), 3 * 8);
-        prefetch_room(&self.cx.frames, 2);
-        prefetch_room(&self.cx.scratch, HEAD_BYTES);
-        prefetch_room(&self.effects.sends, 2);
-        prefetch_room(&self.out.apply, 1);
-        if self.cx.leads() {
-            prefetch_room(&self.effects.proposals, 1);
-            prefetch_room(&self.buffers.sent, 2);
-        } else {
-            prefetch_room(&self.buffers.entries, 1);
-        }
     }
 
     /// Stops: nothing more is accepted, written or sent. All waiting requests end with an error.

@@ -1,13 +1,18 @@
 //! What a host needs of a replica in order to let it rest. The host decides when: see `groups/tenancy.rs`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use consensus_api::{Engine, Frame, NodeId, Time};
+use consensus_api::{Engine, Event, Frame, NodeId, Time};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::pacing::Pacing;
+
+/// The least time between two messages that carry only the commit index.
+const NOTICES_APART: Duration = Duration::from_millis(8);
 
 /// What a replica does without being asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +47,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.is_idle()
             && self.apply.queue.applied() == self.log.commit
             && self.apply.waiters.is_empty()
+    }
+
+    /// Whether the state machine may have work whose end it has not reported.
+    pub(crate) fn awaits_worker(&self) -> bool {
+        !self.apply.queue.is_idle() || !self.members.is_steady()
     }
 
     /// Whether the members have yet to find out if they can agree on a later version.
@@ -139,7 +149,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Whether this leader has news that must not wait for its next entry or heartbeat.
     pub(crate) fn has_urgent_news(&self) -> bool {
         let Context { economy, now, .. } = &self.cx;
-        (!economy.is_on || *now < economy.is_followed_until) && self.has_news()
+        (!economy.is_on && *now >= economy.notices_from || *now < economy.is_followed_until)
+            && self.has_news()
+    }
+
+    /// When news that waits becomes urgent.
+    #[inline]
+    pub(crate) fn news_deadline(&self) -> Time {
+        let Context { economy, now, .. } = &self.cx;
+        if *now < economy.notices_from && self.has_news() { economy.notices_from } else { Time::MAX }
+    }
+
+    /// Sends the commit index in a message of its own. The clients of a host often write to another group next, whose entry would queue
+    /// behind each such message; so a thrifty leader there sends few.
+    pub(super) fn send_commit_notice(&mut self) {
+        if E::CAPABILITIES.leader && self.cx.is_hosted && self.cx.is_thrifty {
+            self.cx.economy.notices_from = self.cx.now + NOTICES_APART;
+        }
+        self.step(Event::Lull);
     }
 
     /// Keeps no more than this replica's part of its host's budgets.

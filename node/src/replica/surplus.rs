@@ -326,10 +326,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn send_to_surplus(&mut self) {
         let pace = self.pace();
         let Self { cx, log, .. } = self;
+        if let Some(first) = cx.surplus.batch.and_then(|batch| batch.first) {
+            log.cache.prefetch_from(first);
+        }
         cx.surplus.release(pace, log.commit, cx.standing.last);
         cx.frames.append(&mut cx.surplus.frames);
         for to in std::mem::take(&mut cx.surplus.waiting) {
             self.step(Event::Loaded { to });
+        }
+        if self.cx.economy.is_on {
+            self.evict_sent();
         }
     }
 }

@@ -27,6 +27,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.tick_at(),
             // Messages have waited long enough for the followers that no quorum needs.
             cx.surplus.deadline(),
+            // The commit index has waited long enough for an entry to carry it.
+            self.news_deadline(),
             // A proposal reaches its deadline.
             requests.proposals.next_expiry(),
             // The backoff after a proposal that no leader took ends.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use consensus_api::mutation::mutated;
+use consensus_api::prefetch::prefetch_task;
 use consensus_api::{Batch, Room, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
@@ -155,13 +156,16 @@ impl SharedLog {
                 progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
             }
         }
+        let mut wakers = Vec::with_capacity(served.len());
         for waiter in served {
             match waiter {
                 Waiter::None => {}
-                Waiter::Group(progress, _) => progress.wake(),
+                Waiter::Group(progress, _) => wakers.extend(progress.waker.take()),
                 Waiter::Removal(id, done) => snapshots::remove(self, id, done),
             }
         }
+        wakers.iter().for_each(prefetch_task);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// From now on every call fails.

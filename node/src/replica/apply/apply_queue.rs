@@ -244,7 +244,7 @@ impl ApplyQueue {
         self.entries_since = 0;
     }
 
-    fn is_snapshot_due(&self) -> bool {
+    pub(crate) fn is_snapshot_due(&self) -> bool {
         let CompactionPolicy { snapshot_every_bytes, snapshot_every_entries, .. } = self.policy;
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
         let says_policy =

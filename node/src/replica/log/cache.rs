@@ -2,7 +2,11 @@
 
 use std::collections::VecDeque;
 
+use consensus_api::prefetch::prefetch_room;
 use consensus_api::{Entry, Index};
+
+/// The processor fetches the rest of a longer body by itself.
+const PREFETCHED_BYTES_MAX: usize = 512;
 
 /// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never evicted: this is its only copy.
 #[derive(Debug)]
@@ -91,6 +95,20 @@ impl Cache {
             return None;
         }
         self.slots.get(index.since(self.base) as usize)?.as_ref()
+    }
+
+    /// Asks the processor for the place of the newest entry, and for that of the next.
+    #[inline]
+    pub(crate) fn prefetch_end(&self) {
+        if let Some(newest) = self.slots.back() {
+            prefetch_room(std::slice::from_ref(newest), 2);
+        }
+    }
+
+    /// Asks the processor for the bodies of the entries from this one on.
+    pub(crate) fn prefetch_from(&self, first: Index) {
+        let entries = (first.0..).map_while(|index| self.get(Index(index)));
+        entries.for_each(|entry| prefetch_room(&entry.body, entry.body.len().min(PREFETCHED_BYTES_MAX)));
     }
 
     fn clear(&mut self) {

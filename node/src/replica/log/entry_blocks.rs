@@ -63,6 +63,11 @@ impl EntryBlocks {
         }))
     }
 
+    /// No peer is expected to ask for the last block again.
+    pub(crate) fn free_buffers(&mut self) {
+        (self.block, self.scratch) = (None, BytesMut::new());
+    }
+
     /// The driver has read entries for a peer.
     pub(crate) fn loaded(&mut self, to: NodeId, epoch: u64, entries: Vec<Entry>) {
         self.loading.remove(&to);

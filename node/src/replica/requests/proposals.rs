@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
+use consensus_api::prefetch::prefetch_room;
 use consensus_api::{Entry, EntryKind, Error, Generation, Identity, LogTime, ProposalId, Time};
 
 use crate::replica::outputs::Tickets;
@@ -274,6 +275,13 @@ impl<P> Proposals<P> {
     pub(crate) fn end(&mut self, sequence: u64, error: &Error) {
         if let Some(waiting) = self.waiting.remove(sequence) {
             self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_parts(&self) {
+        if let Some(oldest) = self.waiting.values().next() {
+            prefetch_room(&oldest.what.tickets, 1);
         }
     }
 
