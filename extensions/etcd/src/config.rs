@@ -16,7 +16,7 @@ options! {
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// Connections of one port; further clients wait until one ends. Each takes a file, and the log needs some, too.
         connections_max: usize = [65_536] in [1 ..],
-        /// Whether the member polls instead of sleeping while one client writes without a pause. It never does on a single processor.
+        /// Whether the member polls instead of sleeping while one client sends requests without a pause. It never does on a single processor.
         busy_poll: bool = [true] in [any],
     }
 }

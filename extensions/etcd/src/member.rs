@@ -68,7 +68,7 @@ impl Member {
         let (watch_scheduler, wake_in_turns) = WatchScheduler::new();
         tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_turns));
         let polls = config.busy_poll && available_parallelism().is_ok_and(|processors| processors.get() > 1);
-        let busy_poll = polls.then(BusyPoll::new).map(|(busy_poll, polling)| {
+        let busy_poll = polls.then(|| BusyPoll::new(feeds.applied())).map(|(busy_poll, polling)| {
             tokio::spawn(node.supervise("busy polling", polling));
             busy_poll
         });
@@ -207,7 +207,7 @@ impl Member {
     }
 
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Status> {
-        let _under_way = self.shared.busy_poll.as_ref().map(BusyPoll::begin_write);
+        let _under_way = self.shared.busy_poll.as_ref().map(BusyPoll::begin_request);
         let answer = self.shared.node.propose(command).await.map_err(|error| status::of_error(&error))?;
         answer.map_err(|refusal| status::of_answer(&refusal))
     }
@@ -218,6 +218,8 @@ impl Member {
         level: ReadLevel,
         read: impl FnOnce(&State) -> A + Send + 'static,
     ) -> Result<A, Status> {
+        let busy_poll = self.shared.busy_poll.as_ref().filter(|_| matches!(level, ReadLevel::Linearizable));
+        let _under_way = busy_poll.map(BusyPoll::begin_request);
         self.shared.node.read_at(level, read).await.map_err(|error| status::of_error(&error))
     }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
+use crate::busy_poll::Applied;
 
 /// How a snapshot begins. Behind it: what the members tell, behind its length (u32, little-endian), and the store's own snapshot.
 const MAGIC: &[u8; 8] = b"QRETCD01";
@@ -44,6 +45,7 @@ pub struct State {
 struct Published {
     accounts: watch::Sender<Arc<Accounts>>,
     log_time_ms: AtomicU64,
+    applied: Arc<Applied>,
 }
 
 /// What a [`Server`](crate::Server) follows of the state that it serves.
@@ -61,6 +63,10 @@ impl Feeds {
 
     pub(crate) fn accounts_now(&self) -> Arc<Accounts> {
         self.published.accounts.borrow().clone()
+    }
+
+    pub(crate) fn applied(&self) -> Arc<Applied> {
+        self.published.applied.clone()
     }
 
     /// The time of the last command.
@@ -160,6 +166,7 @@ impl StateMachine for State {
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         self.published.log_time_ms.store(at.time.0, Ordering::Relaxed);
+        self.published.applied.count();
         match command {
             Command::Store(command) => self.carry_out(at, &Caller::Nobody, command),
             Command::As(caller, command) => self.carry_out(at, &caller, command),

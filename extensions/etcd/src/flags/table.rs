@@ -107,7 +107,7 @@ pub(super) const TABLE: &[Entry] = &[
     used_switch(
         "busy-poll",
         "true",
-        "whether it polls instead of sleeping while one client writes without a pause",
+        "whether it polls instead of sleeping while one client sends requests without a pause",
     ),
     used("log-level", "info", "error, warn, info, debug or trace"),
     idle("snapshot-count", "a snapshot is taken after 256 MiB of log"),
