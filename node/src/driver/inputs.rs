@@ -125,6 +125,7 @@ impl<S: StateMachine> Inputs<S> {
             prefetch(&*self.intake.budget);
         }
         self.intake.from_handles.prefetch_parts();
+        self.readiness.worker.prefetch_parts();
     }
 
     pub(crate) fn free_buffers(&mut self) {
@@ -173,10 +174,10 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Collects new events, and returns whether there are any. `log` is passed only if it may have news: while nothing is being written it
-    /// has none, and need not wake the task. `transport` is passed only if frames are wanted. An idle worker reports nothing.
+    /// has none, and need not wake the task. `transport` is passed only if frames are wanted.
     pub(crate) fn poll(
         &mut self,
-        (takes_requests, is_worker_busy): (bool, bool),
+        takes_requests: bool,
         mut transport: Option<&mut impl Transport>,
         log: Option<&mut impl LogStorage>,
     ) -> bool {
@@ -190,9 +191,7 @@ impl<S: StateMachine> Inputs<S> {
         {
             self.arrivals.push(arrival);
         }
-        if is_worker_busy {
-            poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
-        }
+        poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
         if let Some(from_chunks) = &mut self.from_chunks {
             poll_many(from_chunks, &mut self.readiness.chunks, &mut self.chunk_reports);
         }
@@ -280,9 +279,8 @@ mod tests {
         let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
         let mut inputs = Inputs::<Idle>::new(Intake::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut comes = |inputs: &mut Inputs<Idle>| {
-            inputs.poll((true, true), Some(&mut transport), None::<&mut MemoryLog>)
-        };
+        let mut comes =
+            |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);
         for _ in 0..2 {
             assert!(!comes(&mut inputs));
             let range = Index(1)..Index(2);

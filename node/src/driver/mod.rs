@@ -155,10 +155,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             let tells = self.replica.is_writing() && !self.is_log_ignored || self.log.room() != Room::Ample;
             // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
             let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
-            let is_worker_busy =
-                self.tenancy.is_none() || !self.worker.is_idle() || self.replica.awaits_worker();
-            let came =
-                self.inputs.poll((takes_requests, is_worker_busy), transport, tells.then_some(&mut self.log));
+            let came = self.inputs.poll(takes_requests, transport, tells.then_some(&mut self.log));
             if !came && !again {
                 if self.replica.has_urgent_news() {
                     self.yield_once(cx);

@@ -109,6 +109,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Begins an orderly stop, unless one is under way. A leader hands over leadership first.
     pub(super) fn begin_to_stop(&mut self, now: Time) -> &mut Stopping {
         if self.stopping.is_none() {
+            self.replica.defer_commit_notice(false);
             self.replica.hand_over(now);
         }
         let deadline = now + self.replica.options().request_deadline / 2;

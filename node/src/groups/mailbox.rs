@@ -1,14 +1,16 @@
 //! [`Mailbox`]: what has come for one group, and what its host wants of it.
 
 use std::collections::HashMap;
+use std::iter;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::prefetch::prefetch_task;
-use consensus_api::{Arrival, Generation, GroupId, NodeId, SmallQueue, Time};
+use consensus_api::prefetch::{prefetch, prefetch_task};
+use consensus_api::{Arrival, Generation, GroupId, MessageError, NodeId, SmallQueue, Time};
 
+use crate::groups::bundle::{Item, Items};
 use crate::message::peer_message;
 use crate::panics::lock;
 
@@ -19,6 +21,8 @@ const ALL_BYTES_MAX: usize = 512 << 20;
 const BYTES_MIN: usize = 4 << 10;
 /// A head keeps its whole bundle in memory, which no limit counts. So the heads behind so many are copied.
 const SLICES_MAX: usize = 8;
+/// So many items of a bundle are decoded before the first is delivered.
+const LOOKAHEAD: usize = 32;
 
 /// One table, whereas the nodes of a tree would each lie in another page.
 pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
@@ -28,6 +32,26 @@ pub(crate) fn in_order(mailboxes: &Mailboxes) -> impl Iterator<Item = (GroupId, 
     let mut all: Vec<_> = mailboxes.iter().map(|(group, mailbox)| (*group, &**mailbox)).collect();
     all.sort_unstable_by_key(|(group, _)| *group);
     all.into_iter()
+}
+
+/// The items of a bundle, each frame with the mailbox of its group. It looks ahead, so that the cache misses of many groups overlap.
+pub(crate) fn addressed(
+    mut items: Items,
+    mailboxes: &Mailboxes,
+) -> impl Iterator<Item = (Result<Item, MessageError>, Option<&Mailbox>)> {
+    let chunks = iter::from_fn(move || {
+        let mut chunk: Vec<_> = items.by_ref().take(LOOKAHEAD).map(|item| (item, None)).collect();
+        for (item, mailbox) in &mut chunk {
+            if let Ok(Item::Frame(group, _)) = item {
+                *mailbox = mailboxes.get(group).map(|mailbox| &**mailbox);
+            }
+        }
+        let found = || chunk.iter().filter_map(|(_, mailbox)| *mailbox);
+        found().for_each(prefetch);
+        found().for_each(|mailbox| lock(&mailbox.mail).waker.iter().for_each(prefetch_task));
+        (!chunk.is_empty()).then_some(chunk)
+    });
+    chunks.flatten()
 }
 
 /// What a host wants of a replica, as bits.
@@ -144,11 +168,6 @@ impl Mailbox {
     /// The replica finds the notices with its next round. It is not woken for them.
     pub(crate) fn leave(&self, notices: Notices) {
         self.notices.fetch_or(notices.0, Ordering::AcqRel);
-    }
-
-    /// Asks the processor for the task that a delivery wakes.
-    pub(crate) fn prefetch_parts(&self) {
-        lock(&self.mail).waker.iter().for_each(prefetch_task);
     }
 
     pub(crate) fn wake(&self) {

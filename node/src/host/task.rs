@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch;
 use consensus_api::{Arrival, Frame, GroupId, NodeId, Time};
 use futures::FutureExt;
 use tokio::sync::{oneshot, watch};
@@ -17,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use crate::driver::timer::DriverTimer;
 use crate::groups::bundle::{self, Item, Items};
 use crate::groups::link::{Consequence, Signal, Trust};
-use crate::groups::mailbox::{Mailboxes, Notices, in_order};
+use crate::groups::mailbox::{Mailboxes, Notices, addressed, in_order};
 use crate::host::host_state::HostState;
 use crate::panics::{lock, message};
 use crate::status::RUNTIME_GONE;
@@ -198,14 +197,7 @@ impl Task {
         let state = self.state.clone();
         let (exchange, mut answers) = (&state.exchange, self.answers(from));
         answers |= mutated("host/rests-towards-anybody");
-        let items: Vec<_> = Items::of(bundle).collect();
-        // In passes over all items, so that the cache misses of many groups overlap.
-        let mailbox_of =
-            |item: &_| if let Ok(Item::Frame(group, _)) = item { mailboxes.get(group) } else { None };
-        let addressed: Vec<_> = items.iter().map(mailbox_of).collect();
-        addressed.iter().flatten().for_each(|mailbox| prefetch(&***mailbox));
-        addressed.iter().flatten().for_each(|mailbox| mailbox.prefetch_parts());
-        for (item, mailbox) in items.into_iter().zip(addressed) {
+        for (item, mailbox) in addressed(Items::of(bundle), mailboxes) {
             match item {
                 // Frames for a group that does not run here are lost, which engines are safe under.
                 Ok(Item::Frame(_, frame)) => {

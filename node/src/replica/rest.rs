@@ -49,11 +49,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.apply.waiters.is_empty()
     }
 
-    /// Whether the state machine may have work whose end it has not reported.
-    pub(crate) fn awaits_worker(&self) -> bool {
-        !self.apply.queue.is_idle() || !self.members.is_steady()
-    }
-
     /// Whether the members have yet to find out if they can agree on a later version.
     pub(crate) fn seeks_agreement(&self) -> bool {
         !self.members.is_steady() && self.members.versions.is_undecided(self.engine.membership())
