@@ -1,18 +1,15 @@
 //! The counters of `examples/` count, most of them to 42, on the engine of the features this test was built with.
 
-use std::path::Path;
 use std::process::Command;
 
 use quorate::{DefaultEngine, Engine};
 use tests::engines::same_features;
+use tests::programs::build;
 
 /// Runs an example: what it prints.
 fn printed(example: &str) -> String {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it lies in the target folder");
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["run", "--quiet", "--profile", "test", "--example", example]).args(same_features());
-    command.current_dir(tests::root());
-    let output = command.env("CARGO_TARGET_DIR", target).output().expect("cargo runs");
+    let program = build(&[&["--example", example], &same_features()[..]].concat());
+    let output = Command::new(program).current_dir(tests::root()).output().expect("the example runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

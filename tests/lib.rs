@@ -11,6 +11,7 @@ pub mod keepalive;
 pub mod nodes;
 pub mod ports;
 pub mod process;
+pub mod programs;
 pub mod proxy;
 pub mod sum;
 pub mod watched;

@@ -1,32 +1,14 @@
 //! What `kill -9` under load leaves on disk: all that was answered, and folders that `quorate-log verify` calls clean.
 
-use std::env::current_exe;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use crate::processes::{Cluster, MEMBERS, command};
+use tests::programs::build;
 
-/// The tool for looking at logs, built from the sources as they are now.
-fn tool() -> PathBuf {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args([
-        "build",
-        "--quiet",
-        "--profile",
-        "test",
-        "--package",
-        "quorate-storage-file",
-        "--features",
-        "tool",
-    ]);
-    cargo.args(["--bin", "quorate-log"]).current_dir(tests::root());
-    assert!(cargo.status().expect("cargo runs").success(), "quorate-log does not build");
-    let this_test = current_exe().expect("a running program has a path");
-    this_test.ancestors().nth(2).expect("a test lies in the folder `deps` of its profile").join("quorate-log")
-}
+use crate::processes::{Cluster, MEMBERS, command};
 
 fn assert_clean(tool: &Path, folder: &Path) {
     let output = Command::new(tool).arg("verify").arg(folder).output().expect("quorate-log runs");
@@ -70,7 +52,7 @@ fn write_until_all_die(cluster: &mut Cluster, round: usize) -> Vec<(String, Stri
 
 #[test]
 fn kill_9_under_load_loses_nothing_and_leaves_folders_that_quorate_log_calls_clean() {
-    let tool = tool();
+    let tool = build(&["--package", "quorate-storage-file", "--features", "tool", "--bin", "quorate-log"]);
     let mut cluster = Cluster::start();
     for (round, reader) in MEMBERS.into_iter().enumerate() {
         let answered = write_until_all_die(&mut cluster, round);
