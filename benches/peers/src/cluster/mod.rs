@@ -149,7 +149,7 @@ type Measure = fn(Plan, usize, usize) -> Result<Outcome, Failure>;
 
 const CONTESTANTS: [(&str, Measure); 5] = [
     ("openraft 0.9.26", measure::<openraft09::Nodes>),
-    ("openraft 0.10.0-alpha.37", measure::<openraft10::Nodes>),
+    ("openraft 0.10.2", measure::<openraft10::Nodes>),
     ("quorate, raft", measure::<ours::Nodes<Raft>>),
     ("quorate, multi-paxos", measure::<ours::Nodes<MultiPaxos>>),
     ("tasks without a protocol", measure::<bare::Tasks>),

@@ -15,8 +15,7 @@ use openraft10::base::{BoxFuture, BoxStream};
 use openraft10::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft10::network::RPCOption;
 use openraft10::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse, WriteOption,
 };
 use openraft10::storage::{EntryResponder, IOFlushed, LogState, RaftLogStorage, RaftStateMachine};
 use openraft10::{
@@ -178,7 +177,7 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<Types>> {
+    ) -> Rpc<AppendResult<Types>> {
         self.node()?.append_entries(rpc).await.map_err(|error| unreachable(&error))
     }
 
@@ -186,7 +185,7 @@ impl RaftNetworkV2<Types> for Link {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -215,7 +214,7 @@ impl RaftNetworkV2<Types> for Link {
 cluster_of_openraft! {
     async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Failure> {
         let commands = std::iter::repeat_n(Command(command), count);
-        let mut answers = self.leader.client_write_many(commands).await?;
+        let mut answers = self.leader.client_write_many(commands, WriteOption::default()).await?;
         while let Some(answer) = answers.try_next().await? {
             answer?;
         }
