@@ -50,6 +50,7 @@ mod mutation;
 mod name;
 mod protocol;
 mod route;
+mod small_bytes;
 mod table;
 mod tablet;
 #[cfg(test)]

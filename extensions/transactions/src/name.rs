@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 /// The name of a transaction. At most one transaction commits under it, however often and on whichever hosts it is run.
@@ -17,7 +17,7 @@ pub struct TransactionName {
     pub(crate) born: HybridTime,
     pub(crate) nonce: u64,
     /// The partition that holds this key decides. A key and not a group, because partitions split.
-    pub(crate) home: Bytes,
+    pub(crate) home: SmallBytes,
 }
 
 impl fmt::Display for TransactionName {

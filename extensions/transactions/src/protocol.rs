@@ -1,9 +1,9 @@
 //! What coordinators and tablets say to each other. Commands are in logs: add variants at the end, and change nothing else.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Attempt, TransactionName};
+use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridTime};
 
 /// The locks, and the commits, that one [`Leftovers`] lists.
@@ -12,7 +12,7 @@ pub(crate) const LEFTOVERS_MAX: usize = 128;
 /// What a transaction does with one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
-    pub(crate) key: Bytes,
+    pub(crate) key: SmallBytes,
     /// The [`Version::time`] that it has read, if it has.
     pub(crate) read: Option<HybridTime>,
     pub(crate) write: Option<Write>,
@@ -20,14 +20,14 @@ pub(crate) struct Access {
 
 /// The new value of a key; `None` deletes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Write(pub(crate) Option<Bytes>);
+pub(crate) struct Write(pub(crate) Option<SmallBytes>);
 
 /// A value, and since when the key has it.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Version {
     /// Zero without a value: a key that was deleted is like one that never was, so collecting the deletion changes nothing.
     pub(crate) time: HybridTime,
-    pub(crate) value: Option<Bytes>,
+    pub(crate) value: Option<SmallBytes>,
 }
 
 impl Version {
@@ -60,7 +60,7 @@ pub struct Command {
 pub(crate) enum Chore {
     /// Frees the attempt's locks, and writes its values if it has committed. The partition must hold `keys`, so success proves that
     /// none of these is locked by it any more.
-    Finish { attempt: Attempt, keys: Vec<Bytes>, committed: Option<HybridTime> },
+    Finish { attempt: Attempt, keys: Vec<SmallBytes>, committed: Option<HybridTime> },
     /// Tells the home that all partitions have finished: only now may it forget the commit.
     Settle(TransactionName),
 }
@@ -70,15 +70,21 @@ pub(crate) enum Step {
     /// To a partition other than the home: checks what was read, locks it and what is written, and answers with a time after `after`.
     Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
     /// To the home, once the keys `prepared` are: checks and writes its own keys, and decides.
-    Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Vec<Bytes>, answer: Bytes },
+    Commit {
+        attempt: Attempt,
+        after: HybridTime,
+        accesses: Vec<Access>,
+        prepared: Vec<SmallBytes>,
+        answer: SmallBytes,
+    },
     /// To the home: aborts the attempt, unless it is decided.
     Abort(Attempt),
     /// To the home: aborts all attempts under the name, future ones too, unless one has committed.
     Withdraw(TransactionName),
     /// No write at or before `moment` may be prepared or committed from now on in the partition of `key`.
-    Close { key: Bytes, moment: HybridTime },
+    Close { key: SmallBytes, moment: HybridTime },
     /// Collects garbage in the partition of the key, and gives chores a ride.
-    Collect(Bytes),
+    Collect(SmallBytes),
 }
 
 impl Chore {
@@ -90,7 +96,7 @@ impl Chore {
         }
     }
 
-    pub(crate) fn keys(&self) -> &[Bytes] {
+    pub(crate) fn keys(&self) -> &[SmallBytes] {
         match self {
             Self::Finish { keys, .. } => keys,
             Self::Settle(name) => std::slice::from_ref(&name.home),
@@ -111,7 +117,7 @@ impl Step {
         }
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &SmallBytes> {
         let (first, accesses): (_, &[Access]) = match self {
             Self::Prepare { accesses, .. } => (None, accesses),
             Self::Commit { attempt, accesses, .. } => (Some(&attempt.name.home), accesses),
@@ -124,7 +130,7 @@ impl Step {
 
 impl Command {
     /// All keys that the partition must hold.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &SmallBytes> {
         self.step.keys().chain(self.chores.iter().flat_map(Chore::keys))
     }
 }
@@ -147,7 +153,7 @@ pub enum Reply {
 /// A key, and an attempt that has locked it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct HeldKey {
-    pub(crate) key: Bytes,
+    pub(crate) key: SmallBytes,
     pub(crate) holder: Attempt,
 }
 
@@ -174,7 +180,7 @@ pub struct Commit {
     pub(crate) number: u64,
     pub(crate) time: HybridTime,
     /// What the transaction's closure returned.
-    pub(crate) answer: Bytes,
+    pub(crate) answer: SmallBytes,
 }
 
 impl Verdict {
@@ -193,7 +199,7 @@ pub enum Query {
     /// Values, and the locks that may change them.
     Read {
         /// The keys.
-        keys: Vec<Bytes>,
+        keys: Vec<SmallBytes>,
         /// `None` for the newest.
         moment: Option<HybridTime>,
     },
@@ -202,18 +208,18 @@ pub enum Query {
     /// Whether the lock is still there.
     Holds(HeldKey),
     /// What is unfinished in the partition of the key.
-    Leftovers(Bytes),
+    Leftovers(SmallBytes),
     /// The next page of that.
     MoreLeftovers {
         /// A key of the partition.
-        key: Bytes,
+        key: SmallBytes,
         /// The last attempt of the page before.
         after: Attempt,
     },
 }
 
 impl Query {
-    pub(crate) fn keys(&self) -> &[Bytes] {
+    pub(crate) fn keys(&self) -> &[SmallBytes] {
         match self {
             Self::Read { keys, .. } => keys,
             Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.home),
@@ -249,7 +255,7 @@ pub enum Answer {
 /// A key as it was read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    pub(crate) key: Bytes,
+    pub(crate) key: SmallBytes,
     pub(crate) version: Version,
     /// A write that is prepared, and may commit at or before the moment.
     pub(crate) intent: Option<(Attempt, Write)>,
@@ -289,5 +295,5 @@ impl Leftovers {
 pub(crate) struct Unsettled {
     pub(crate) attempt: Attempt,
     pub(crate) time: HybridTime,
-    pub(crate) keys: Vec<Bytes>,
+    pub(crate) keys: Vec<SmallBytes>,
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use bytes::Bytes;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_partitions::{Error, Partitions, Span};
 
 use crate::protocol::{Answer, Command, Query, Reply};
+use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 
 /// Which state may answer a query.
@@ -25,7 +25,7 @@ pub(crate) trait Route: Send + Sync + 'static {
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// A key of each partition that this host leads.
-    fn led(&self) -> Vec<Bytes>;
+    fn led(&self) -> Vec<SmallBytes>;
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
@@ -36,7 +36,7 @@ pub(crate) trait Route: Send + Sync + 'static {
 pub(crate) struct Router {
     partitions: Partitions<Tablet>,
     /// A key of each fixed partition that was led here: finding one takes as many hashes as there are partitions.
-    slots: Mutex<BTreeMap<u32, Bytes>>,
+    slots: Mutex<BTreeMap<u32, SmallBytes>>,
 }
 
 impl Router {
@@ -44,9 +44,9 @@ impl Router {
         Self { partitions, slots: Mutex::default() }
     }
 
-    fn key_in(&self, span: &Span) -> Bytes {
+    fn key_in(&self, span: &Span) -> SmallBytes {
         match span {
-            Span::Range(range) => Bytes::copy_from_slice(range.start.as_ref()),
+            Span::Range(range) => SmallBytes::copy_from_slice(range.start.as_ref()),
             Span::Slot { index, .. } => {
                 let search = || (0..u32::MAX).map(u32::to_le_bytes).find(|key| span.contains(key));
                 let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,7 +61,7 @@ impl Route for Router {
         self.partitions.map().group_of(key)
     }
 
-    fn led(&self) -> Vec<Bytes> {
+    fn led(&self) -> Vec<SmallBytes> {
         self.partitions.led().iter().map(|span| self.key_in(span)).collect()
     }
 

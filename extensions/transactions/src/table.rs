@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use consensus_api::{Clock, Payload, StartError, Time};
 use quorate_partitions::Partitions;
 use tokio::runtime::Handle;
@@ -16,6 +16,7 @@ use crate::mutation::mutated;
 use crate::name::TransactionName;
 use crate::protocol::Commit;
 use crate::route::{Freshness, Route, Router};
+use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
 use crate::transaction::{Footprint, Transaction, check_key};
@@ -112,7 +113,7 @@ impl Table {
     /// A new name for [`transact_as`](Self::transact_as). The partition of `home` decides about the transaction: give one of its keys,
     /// or it takes one partition more.
     pub fn name(&self, home: impl AsRef<[u8]>) -> TransactionName {
-        self.coordinator.name(Bytes::copy_from_slice(home.as_ref()))
+        self.coordinator.name(SmallBytes::copy_from_slice(home.as_ref()))
     }
 
     /// The result of the transaction that has committed under this name. `None` is final: the name is withdrawn, and nothing commits
@@ -231,7 +232,7 @@ impl Table {
         given: Option<&TransactionName>,
         footprint: Footprint,
         result: T,
-        answer: Bytes,
+        answer: SmallBytes,
         deadline: Time,
     ) -> Result<T, Error> {
         let name =
@@ -257,7 +258,7 @@ impl Table {
     /// Checks, for a run that writes nothing, that what it has read stood together at a moment of the present.
     async fn confirm(&self, footprint: &Footprint, deadline: Time) -> Result<(), Error> {
         let reads = || footprint.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
-        let mut keys: Vec<Bytes> = reads().map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<SmallBytes> = reads().map(|(key, _)| key.clone()).collect();
         if mutated("table/refusal-unconfirmed") {
             keys.clear();
         }
@@ -270,19 +271,19 @@ impl Table {
 }
 
 /// The result as the home remembers it.
-fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<Bytes, Error> {
+fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<SmallBytes, Error> {
     let mut answer = BytesMut::new();
     result.encode(&mut answer).map_err(Error::of_result)?;
     footprint.admit(&answer)?;
-    Ok(answer.freeze())
+    Ok(answer.into())
 }
 
 fn result_of<T: Payload>(commit: Commit) -> Result<T, Error> {
-    T::decode(commit.answer).map_err(Error::of_result)
+    T::decode(commit.answer.into_shared()).map_err(Error::of_result)
 }
 
-fn owned(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Bytes>, Error> {
-    let own = |key: &[u8]| check_key(key).map(|()| Bytes::copy_from_slice(key));
+fn owned(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<SmallBytes>, Error> {
+    let own = |key: &[u8]| check_key(key).map(|()| SmallBytes::copy_from_slice(key));
     keys.into_iter().map(|key| own(key.as_ref())).collect()
 }
 

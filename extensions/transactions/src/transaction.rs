@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use consensus_api::{Payload, Time};
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::protocol::{Access, Version, Write};
 use crate::route::Freshness;
+use crate::small_bytes::SmallBytes;
 use crate::view::decode;
 
 /// The keys that one transaction may read or write.
@@ -25,8 +25,9 @@ pub struct Transaction {
     coordinator: Arc<Coordinator>,
     freshness: Freshness,
     deadline: Time,
-    first: Option<Bytes>,
-    touched: BTreeMap<Bytes, Touch>,
+    first: Option<SmallBytes>,
+    /// Boxed, so that a node of the map is small enough for the fast path of an allocator.
+    touched: BTreeMap<SmallBytes, Box<Touch>>,
     bytes: usize,
     /// A read or write that failed. The run does not count then, whatever the closure makes of the error.
     failure: Option<Error>,
@@ -40,7 +41,7 @@ struct Touch {
 
 /// What a run has done.
 pub(crate) struct Footprint {
-    pub(crate) first: Option<Bytes>,
+    pub(crate) first: Option<SmallBytes>,
     pub(crate) accesses: Vec<Access>,
     bytes: usize,
 }
@@ -63,7 +64,7 @@ impl Transaction {
     /// # Errors
     /// [`Error::Encoding`] if the value is no `V`. After any other error this run of the closure does not count: return it.
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
-        let key = Bytes::copy_from_slice(key.as_ref());
+        let key = SmallBytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
         decode(&key, self.noting(value)?)
     }
@@ -74,7 +75,7 @@ impl Transaction {
     /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
         let value = value.into_bytes().map_err(|problem| Error::of_key(key.as_ref(), problem));
-        let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
+        let written = value.and_then(|value| self.write(key.as_ref(), Some(value.into())));
         self.noting(written)
     }
 
@@ -91,7 +92,7 @@ impl Transaction {
         result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
     }
 
-    async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
+    async fn value_of(&mut self, key: &SmallBytes) -> Result<Option<SmallBytes>, Error> {
         match self.touch(key)? {
             Touch { write: Some(Write(value)), .. } | Touch { read: Some(Version { value, .. }), .. } => {
                 return Ok(value.clone());
@@ -102,14 +103,14 @@ impl Transaction {
         Ok(self.touch(key)?.read.insert(version).value.clone())
     }
 
-    fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
-        let added = value.as_ref().map_or(0, Bytes::len);
-        let replaced = self.touch(&Bytes::copy_from_slice(key))?.write.replace(Write(value));
+    fn write(&mut self, key: &[u8], value: Option<SmallBytes>) -> Result<(), Error> {
+        let added = value.as_ref().map_or(0, |value| value.len());
+        let replaced = self.touch(&SmallBytes::copy_from_slice(key))?.write.replace(Write(value));
         self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
         check_bytes(self.bytes)
     }
 
-    fn touch(&mut self, key: &Bytes) -> Result<&mut Touch, Error> {
+    fn touch(&mut self, key: &SmallBytes) -> Result<&mut Touch, Error> {
         if !self.touched.contains_key(key) {
             check_key(key)?;
             if self.touched.len() >= TRANSACTION_KEYS_MAX {
@@ -124,10 +125,10 @@ impl Transaction {
 
     /// What it has done, and the read or write that failed.
     pub(crate) fn into_footprint(self) -> (Footprint, Option<Error>) {
-        let access = |(key, Touch { read, write })| Access {
+        let access = |(key, touch): (_, Box<Touch>)| Access {
             key,
-            read: read.map(|version: Version| version.time),
-            write,
+            read: touch.read.map(|version| version.time),
+            write: touch.write,
         };
         let footprint = Footprint {
             first: self.first,

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use consensus_api::Payload;
 
 use crate::error::Error;
 use crate::protocol::Version;
+use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 /// What keys held at one moment: the effect of all transactions up to it, and of no later one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
     moment: HybridTime,
-    versions: BTreeMap<Bytes, Version>,
+    versions: BTreeMap<SmallBytes, Version>,
 }
 
 impl View {
-    pub(crate) const fn new(moment: HybridTime, versions: BTreeMap<Bytes, Version>) -> Self {
+    pub(crate) const fn new(moment: HybridTime, versions: BTreeMap<SmallBytes, Version>) -> Self {
         Self { moment, versions }
     }
 
@@ -48,6 +48,9 @@ impl View {
     }
 }
 
-pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<Bytes>) -> Result<Option<V>, Error> {
-    value.map(V::decode).transpose().map_err(|problem| Error::of_key(key, problem))
+pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<SmallBytes>) -> Result<Option<V>, Error> {
+    value
+        .map(|value| V::decode(value.into_shared()))
+        .transpose()
+        .map_err(|problem| Error::of_key(key, problem))
 }

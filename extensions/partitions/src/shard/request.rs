@@ -65,7 +65,7 @@ pub(crate) fn query_bytes(
 
 pub(crate) fn behind(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
     // Most fit, and then are allocated once.
-    let mut bytes = BytesMut::with_capacity(128);
+    let mut bytes = BytesMut::with_capacity(256);
     bytes.put_slice(header);
     value.encode(&mut bytes)?;
     Ok(bytes.freeze())

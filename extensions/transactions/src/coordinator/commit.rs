@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use futures::future::join_all;
 
@@ -15,6 +14,7 @@ use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Access, Commit, HeldKey, Reply, Step, Verdict};
 use crate::route::Freshness;
+use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 type ByGroup = BTreeMap<GroupId, Vec<Access>>;
@@ -38,13 +38,13 @@ impl Coordinator {
         &self,
         name: TransactionName,
         accesses: Vec<Access>,
-        answer: Bytes,
+        answer: SmallBytes,
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
         let after = self.now().max(self.latest()?.unwrap_or_default());
         let (accesses, others) = self.divide(accesses, &attempt.name.home)?;
-        let prepared: Vec<Bytes> = others.values().flatten().map(|access| access.key.clone()).collect();
+        let prepared: Vec<SmallBytes> = others.values().flatten().map(|access| access.key.clone()).collect();
 
         let votes = others.into_values().map(|accesses| self.prepare(&attempt, after, accesses, deadline));
         let votes = join_all(votes).await;
@@ -79,8 +79,8 @@ impl Coordinator {
     }
 
     /// The accesses in the home's partition, and those in each other one.
-    fn divide(&self, accesses: Vec<Access>, home: &Bytes) -> Result<(Vec<Access>, ByGroup), Error> {
-        if accesses.iter().all(|access| access.key == home) {
+    fn divide(&self, accesses: Vec<Access>, home: &SmallBytes) -> Result<(Vec<Access>, ByGroup), Error> {
+        if accesses.iter().all(|access| access.key == *home) {
             return Ok((accesses, BTreeMap::new()));
         }
         let mut others = self.by_group(accesses, |access| &access.key)?;

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::Error as RouteError;
 
@@ -23,6 +22,7 @@ use crate::mutation::mutated;
 use crate::name::TransactionName;
 use crate::protocol::{Answer, Command, Query, Reply, Step, Verdict};
 use crate::route::{Freshness, Route};
+use crate::small_bytes::SmallBytes;
 use crate::time::{sleep_until, within};
 
 /// The longest pause before the second try; it doubles up to [`PAUSE_MAX`].
@@ -54,7 +54,7 @@ impl Coordinator {
         self.clock.now() + self.config.request_deadline
     }
 
-    pub(crate) fn name(&self, home: Bytes) -> TransactionName {
+    pub(crate) fn name(&self, home: SmallBytes) -> TransactionName {
         TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), home }
     }
 

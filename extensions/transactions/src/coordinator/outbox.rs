@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -16,6 +15,7 @@ use crate::coordinator::{Coordinator, locked};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Chore, HeldKey, Step};
+use crate::small_bytes::SmallBytes;
 use crate::time::{HybridTime, within};
 
 /// How long the chores of a commit wait for a ride. Its locks delay no reader meanwhile: the home tells what they stand for.
@@ -65,7 +65,7 @@ pub(super) struct Settlement {
 
 fn bytes_of(chore: &Chore) -> usize {
     let home = if let Chore::Finish { attempt, .. } = chore { attempt.name.home.len() } else { 0 };
-    CHORE_BYTES + home + chore.keys().iter().map(|key| key.len() + size_of::<Bytes>()).sum::<usize>()
+    CHORE_BYTES + home + chore.keys().iter().map(|key| key.len() + size_of::<SmallBytes>()).sum::<usize>()
 }
 
 impl Outbox {
@@ -127,7 +127,7 @@ impl Outbox {
 
 impl Coordinator {
     /// Has the partitions of `keys` write what the attempt has prepared, and then tells its home.
-    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Vec<Bytes>, time: HybridTime) {
+    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Vec<SmallBytes>, time: HybridTime) {
         let groups = self.by_group(keys, |key| key).unwrap_or_default();
         if groups.is_empty() {
             return;
@@ -149,7 +149,7 @@ impl Coordinator {
     }
 
     /// Frees the attempt's locks without delay: the home may know nothing of this abort, and then others wait for them.
-    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Vec<Bytes>) {
+    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Vec<SmallBytes>) {
         for (group, keys) in self.by_group(keys, |key| key).unwrap_or_default() {
             let chore = Chore::Finish { attempt: attempt.clone(), keys, committed: None };
             self.outbox.push(group, chore, None, self.clock.now());
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn chores_that_get_their_rides_wake_the_courier_once_for_each_linger() {
         let (outbox, group) = (Outbox::default(), GroupId(1));
-        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, home: Bytes::new() };
+        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, home: SmallBytes::new() };
         let rings_at = |now: Time| {
             outbox.push(group, Chore::Settle(name.clone()), None, now + LINGER);
             assert_eq!(outbox.take(group).chores.len(), 1);

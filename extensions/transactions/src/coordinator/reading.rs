@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::try_join_all;
 
@@ -12,6 +11,7 @@ use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Answer, HeldKey, Query, Reply, Row, Step, Verdict, Version};
 use crate::route::Freshness;
+use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 use crate::view::View;
 
@@ -23,7 +23,7 @@ impl Coordinator {
     /// The newest version that a replica knows of. It may be out of date: the commit checks it.
     pub(crate) async fn newest(
         &self,
-        key: &Bytes,
+        key: &SmallBytes,
         freshness: Freshness,
         deadline: Time,
     ) -> Result<Version, Error> {
@@ -43,7 +43,7 @@ impl Coordinator {
 
     async fn newest_rows(
         &self,
-        keys: Vec<Bytes>,
+        keys: Vec<SmallBytes>,
         freshness: Freshness,
         deadline: Time,
     ) -> Result<(HybridTime, Vec<Row>), Error> {
@@ -54,13 +54,13 @@ impl Coordinator {
     }
 
     /// The keys of one query each.
-    fn batches(&self, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Error> {
+    fn batches(&self, keys: &[SmallBytes]) -> Result<Vec<Vec<SmallBytes>>, Error> {
         let groups = self.by_group(keys.iter().cloned(), |key| key)?;
-        Ok(groups.values().flat_map(|keys| keys.chunks(QUERY_KEYS_MAX)).map(<[Bytes]>::to_vec).collect())
+        Ok(groups.values().flat_map(|keys| keys.chunks(QUERY_KEYS_MAX)).map(<[SmallBytes]>::to_vec).collect())
     }
 
     /// Reads at a moment that is not before any commit of these keys that was answered before this call.
-    pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+    pub(crate) async fn read(&self, keys: &[SmallBytes], deadline: Time) -> Result<View, Error> {
         let view = self.persist(deadline, || self.try_read(keys, deadline)).await?;
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
@@ -70,7 +70,7 @@ impl Coordinator {
         is_past.then_some(view).ok_or(Error::NoClockBound)
     }
 
-    async fn try_read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+    async fn try_read(&self, keys: &[SmallBytes], deadline: Time) -> Result<View, Error> {
         let moment = if let Some(latest) = self.latest()? {
             latest
         } else {
@@ -122,13 +122,18 @@ impl Coordinator {
     pub(crate) async fn read_at(
         &self,
         moment: HybridTime,
-        keys: &[Bytes],
+        keys: &[SmallBytes],
         deadline: Time,
     ) -> Result<View, Error> {
         self.persist(deadline, || self.try_read_at(moment, keys, deadline)).await
     }
 
-    async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
+    async fn try_read_at(
+        &self,
+        moment: HybridTime,
+        keys: &[SmallBytes],
+        deadline: Time,
+    ) -> Result<View, Error> {
         let asked = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
         Ok(View::new(moment, try_join_all(asked).await?.into_iter().flatten().collect()))
     }
@@ -137,9 +142,9 @@ impl Coordinator {
     async fn batch_at(
         &self,
         moment: HybridTime,
-        mut keys: Vec<Bytes>,
+        mut keys: Vec<SmallBytes>,
         deadline: Time,
-    ) -> Result<Vec<(Bytes, Version)>, Error> {
+    ) -> Result<Vec<(SmallBytes, Version)>, Error> {
         let mut versions = Vec::with_capacity(keys.len());
         let (mut freshness, mut is_closed) = (Freshness::Any, false);
         while let Some(first) = keys.first().cloned() {
@@ -172,7 +177,7 @@ impl Coordinator {
         Ok(versions)
     }
 
-    async fn close(&self, key: Bytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+    async fn close(&self, key: SmallBytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
         self.wait_for(moment, deadline).await?;
         match self.send(Step::Close { key, moment }, deadline).await.map_err(Error::of_route)? {
             Reply::Done => Ok(()),
@@ -187,7 +192,7 @@ impl Coordinator {
         moment: HybridTime,
         row: Row,
         deadline: Time,
-    ) -> Result<(Bytes, Option<Version>), Error> {
+    ) -> Result<(SmallBytes, Option<Version>), Error> {
         let Row { key, version, intent } = row;
         let Some((holder, write)) = intent else { return Ok((key, Some(version))) };
         let held = HeldKey { key, holder };

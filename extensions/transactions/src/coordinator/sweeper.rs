@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
@@ -17,6 +16,7 @@ use crate::mutation::mutated;
 use crate::name::Attempt;
 use crate::protocol::{Answer, HeldKey, Leftovers, Query, Step};
 use crate::route::Freshness;
+use crate::small_bytes::SmallBytes;
 use crate::time::{millis, sleep_until};
 
 /// The questions that one home is asked at once.
@@ -26,7 +26,7 @@ const QUESTIONS_MAX: usize = 128;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     BreakLocks { home: GroupId },
-    Collect(Bytes),
+    Collect(SmallBytes),
     AskLogTime,
 }
 
@@ -98,7 +98,7 @@ impl Coordinator {
     }
 
     /// All that is left in the partition of the key, or as much as it tells by the deadline.
-    async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
+    async fn leftovers(&self, key: &SmallBytes, deadline: Time) -> Leftovers {
         let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
         while let Ok(Answer::Leftovers(mut page)) = self.query(query, Freshness::Any, deadline).await {
             let last = page.cut();

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{LogTime, Time};
 
 use crate::coordinator::{Coordinator, locked};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Chore, Limits, Reply, Step};
+use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within};
 
 /// Log time that is so far behind the clocks of a majority follows them at once.
@@ -20,7 +20,7 @@ const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 const COMPARISON_PAUSE: Duration = Duration::from_millis(250);
 /// The partition of this key is asked for the time. A host goes back to its wall clock once that one has caught up.
-const WITNESS: Bytes = Bytes::new();
+const WITNESS: SmallBytes = SmallBytes::new();
 
 pub(super) struct Timing {
     /// Takes in only what partitions have accepted, and so recovers at once when a wrong wall clock is set.

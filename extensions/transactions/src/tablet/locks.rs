@@ -2,11 +2,11 @@
 
 use std::ops::Bound;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::name::Attempt;
 use crate::protocol::{Access, HeldKey, Write};
+use crate::small_bytes::SmallBytes;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
@@ -16,8 +16,8 @@ const READERS_MAX: usize = 256;
 /// A key has one lock that writes, or any number that only read. Nobody queues for a lock, so there are no deadlocks.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
-    by_key: TailMap<Bytes, Vec<Lock>>,
-    by_holder: TailMap<Attempt, Vec<Bytes>>,
+    by_key: TailMap<SmallBytes, Vec<Lock>>,
+    by_holder: TailMap<Attempt, Vec<SmallBytes>>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -29,11 +29,11 @@ struct Lock {
 }
 
 impl Locks {
-    fn of(&self, key: &Bytes) -> &[Lock] {
+    fn of(&self, key: &SmallBytes) -> &[Lock] {
         self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn holds(&self, key: &Bytes, holder: &Attempt) -> bool {
+    pub(super) fn holds(&self, key: &SmallBytes, holder: &Attempt) -> bool {
         self.of(key).iter().any(|lock| lock.holder == *holder)
     }
 
@@ -47,7 +47,7 @@ impl Locks {
     }
 
     /// The prepared write of the key, if it may commit at or before `moment`.
-    pub(super) fn intent(&self, key: &Bytes, moment: HybridTime) -> Option<(Attempt, Write)> {
+    pub(super) fn intent(&self, key: &SmallBytes, moment: HybridTime) -> Option<(Attempt, Write)> {
         let lock = self.of(key).first().filter(|lock| lock.time <= moment)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
@@ -61,7 +61,7 @@ impl Locks {
     }
 
     /// Frees all locks of the attempt, and returns the writes that it had prepared.
-    pub(super) fn release(&mut self, holder: &Attempt) -> Vec<(Bytes, Write)> {
+    pub(super) fn release(&mut self, holder: &Attempt) -> Vec<(SmallBytes, Write)> {
         let mut writes = Vec::new();
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
@@ -76,7 +76,7 @@ impl Locks {
 
     /// One key of each holder, oldest first.
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
-        let held = |(holder, keys): (&Attempt, &Vec<Bytes>)| {
+        let held = |(holder, keys): (&Attempt, &Vec<SmallBytes>)| {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
@@ -89,8 +89,8 @@ impl Locks {
         upper
     }
 
-    fn of_keys(by_key: TailMap<Bytes, Vec<Lock>>) -> Self {
-        let mut by_holder: TailMap<Attempt, Vec<Bytes>> = TailMap::default();
+    fn of_keys(by_key: TailMap<SmallBytes, Vec<Lock>>) -> Self {
+        let mut by_holder: TailMap<Attempt, Vec<SmallBytes>> = TailMap::default();
         for (key, locks) in by_key.entries() {
             locks
                 .iter()

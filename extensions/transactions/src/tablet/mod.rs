@@ -10,7 +10,6 @@ mod versions;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
 use imbl::OrdMap;
 use quorate_partitions::Partition;
@@ -25,6 +24,7 @@ use crate::protocol::{
     Access, Answer, Chore, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Row, Step,
     Verdict,
 };
+use crate::small_bytes::SmallBytes;
 use crate::time::{HybridClock, HybridTime};
 
 /// Each key of a command pays for collecting so many old records: more than it leaves behind.
@@ -159,7 +159,7 @@ impl Tablet {
         }
     }
 
-    fn read(&self, keys: Vec<Bytes>, moment: Option<HybridTime>) -> Answer {
+    fn read(&self, keys: Vec<SmallBytes>, moment: Option<HybridTime>) -> Answer {
         let closed = self.clock.last();
         let mut is_open = moment.is_some_and(|moment| moment > closed);
         is_open &= !mutated("tablet/open-moment-read");
@@ -170,7 +170,7 @@ impl Tablet {
         if moment < self.versions.horizon() {
             return Answer::Collected(self.versions.horizon());
         }
-        let row = |key: Bytes| {
+        let row = |key: SmallBytes| {
             let mut intent = self.locks.intent(&key, moment);
             if mutated("tablet/intent-hidden") {
                 intent = None;

@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Commit, Limits, Unsettled, Verdict};
+use crate::small_bytes::SmallBytes;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
@@ -19,7 +19,7 @@ const RECORD_BYTES: u64 = 160;
 pub(super) struct Outcomes {
     /// Commits, with the keys that other partitions may still have locked. These never expire: a partition that was down for a week
     /// must still learn that it has to write.
-    unsettled: TailMap<TransactionName, (Commit, Vec<Bytes>)>,
+    unsettled: TailMap<TransactionName, (Commit, Vec<SmallBytes>)>,
     /// The other names of which this is the home, each with the log time of its record: committed, or else withdrawn.
     settled: TailMap<TransactionName, (u64, Option<Commit>)>,
     /// Attempts that were aborted or finished here, and when, so that a command of theirs that comes late does nothing.
@@ -55,7 +55,7 @@ impl Outcomes {
         &mut self,
         name: TransactionName,
         commit: Commit,
-        prepared: Vec<Bytes>,
+        prepared: Vec<SmallBytes>,
         now_ms: u64,
     ) {
         let mut is_settled = prepared.is_empty();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, Snapshot, StateMachine};
 use quorate_partitions::Partition;
 use testkit::Random;
@@ -12,6 +11,7 @@ use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
     Access, Answer, Chore, Command, HeldKey, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
 };
+use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 const NOON: u64 = 1_800_000_000_000;
@@ -37,8 +37,8 @@ fn at(millis: u64) -> HybridTime {
     HybridTime::at(LogTime(millis))
 }
 
-fn bytes(text: &str) -> Bytes {
-    Bytes::copy_from_slice(text.as_bytes())
+fn bytes(text: &str) -> SmallBytes {
+    SmallBytes::copy_from_slice(text.as_bytes())
 }
 
 fn put(key: &str, value: &str) -> Access {
@@ -88,7 +88,7 @@ impl Log {
 
     fn pass(&mut self, millis: u64) {
         self.now += millis;
-        self.step(Step::Collect(Bytes::new()));
+        self.step(Step::Collect(SmallBytes::new()));
     }
 
     fn prepare(&mut self, attempt: &Attempt, accesses: &[Access]) -> Reply {
@@ -112,7 +112,7 @@ impl Log {
 
     fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
         let finish = Chore::Finish { attempt: attempt.clone(), keys: Vec::new(), committed };
-        self.apply(vec![finish], Step::Collect(Bytes::new()));
+        self.apply(vec![finish], Step::Collect(SmallBytes::new()));
     }
 
     fn row(&self, key: &str, moment: Option<HybridTime>) -> Result<Row, Answer> {
@@ -122,7 +122,7 @@ impl Log {
         }
     }
 
-    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<Bytes> {
+    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<SmallBytes> {
         self.row(key, moment).unwrap().version.value
     }
 }
@@ -145,7 +145,7 @@ pub(crate) fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is
     for seed in 0..20 {
         let (mut log, mut random) = (Log::new(), Random::new(seed));
         log.limits.history_bytes_max = [1000, u64::MAX][seed as usize % 2];
-        let mut states: Vec<(HybridTime, BTreeMap<&str, Bytes>)> = vec![Default::default()];
+        let mut states: Vec<(HybridTime, BTreeMap<&str, SmallBytes>)> = vec![Default::default()];
         for step in 0..60 {
             log.now += random.below(100);
             let (key, value, mut state) =

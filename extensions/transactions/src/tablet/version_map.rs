@@ -2,28 +2,28 @@
 
 use std::mem;
 
-use bytes::Bytes;
 use imbl::OrdMap;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::protocol::Write;
+use crate::small_bytes::SmallBytes;
 use crate::tablet::take_where;
 use crate::time::HybridTime;
 
 /// So many replaced versions move into their tree together.
 const REPLACED_MAX: usize = 128;
 
-type ByKeyAndTime = OrdMap<(Bytes, HybridTime), Write>;
+type ByKeyAndTime = OrdMap<(SmallBytes, HybridTime), Write>;
 
 /// A commit needs only the newest versions, so it walks down one tree, whose size does not depend on the history. Where a version is kept
 /// shows nowhere, so replicas may differ in that.
 #[derive(Clone, Default, Debug, Deserialize)]
 #[serde(from = "ByKeyAndTime")]
 pub(super) struct VersionMap {
-    newest: OrdMap<Bytes, (HybridTime, Write)>,
+    newest: OrdMap<SmallBytes, (HybridTime, Write)>,
     /// The versions that were replaced last, in that order. Each is newer than those of its key in `older`.
-    replaced: Vec<((Bytes, HybridTime), Write)>,
+    replaced: Vec<((SmallBytes, HybridTime), Write)>,
     older: ByKeyAndTime,
 }
 
@@ -33,7 +33,7 @@ impl VersionMap {
     }
 
     /// The newest version at or before `moment`.
-    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Option<(HybridTime, &Write)> {
+    pub(super) fn at(&self, key: &SmallBytes, moment: HybridTime) -> Option<(HybridTime, &Write)> {
         let (time, write) = self.newest.get(key)?;
         if *time <= moment {
             return Some((*time, write));
@@ -45,7 +45,7 @@ impl VersionMap {
     }
 
     /// Adds a version. It is nearly always the key's newest.
-    pub(super) fn insert(&mut self, key: Bytes, time: HybridTime, write: Write) {
+    pub(super) fn insert(&mut self, key: SmallBytes, time: HybridTime, write: Write) {
         match self.newest.get_mut(&key) {
             None => drop(self.newest.insert(key, (time, write))),
             Some(newest) if newest.0 < time => {
@@ -63,7 +63,7 @@ impl VersionMap {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &Bytes, time: HybridTime) {
+    pub(super) fn remove(&mut self, key: &SmallBytes, time: HybridTime) {
         let version = (key.clone(), time);
         if self.older.remove(&version).is_some() {
             return;
@@ -142,7 +142,7 @@ mod tests {
     fn it_does_what_one_map_does_and_has_the_same_bytes() {
         let (mut map, mut model, mut prng) = (VersionMap::default(), BTreeMap::new(), Prng(1));
         for step in 100..6_000 {
-            let key = Bytes::from(vec![(prng.roll() % 5) as u8]);
+            let key = SmallBytes::from(vec![(prng.roll() % 5) as u8]);
             let [now, earlier] = [0, prng.roll() % 20].map(|ago| HybridTime::at(LogTime(step - ago)));
             // Long stretches of new versions alone, so that the replaced ones fill their list.
             match if step % 1000 < 300 { 99 } else { prng.roll() % 100 } {
@@ -156,8 +156,10 @@ mod tests {
                     model.remove(&(key.clone(), earlier));
                 }
                 roll => {
-                    let (time, write) =
-                        (if roll < 60 { earlier } else { now }, Write(step.into_bytes().ok()));
+                    let (time, write) = (
+                        if roll < 60 { earlier } else { now },
+                        Write(step.into_bytes().ok().map(Into::into)),
+                    );
                     map.insert(key.clone(), time, write.clone());
                     model.insert((key.clone(), time), write);
                 }

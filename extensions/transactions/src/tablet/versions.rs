@@ -1,10 +1,10 @@
 //! [`Versions`]: the values of keys by time. *Patterns of Distributed Systems*, "Versioned Value".
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
+use crate::small_bytes::SmallBytes;
 use crate::tablet::tail_map::TailMap;
 use crate::tablet::version_map::VersionMap;
 use crate::time::HybridTime;
@@ -17,7 +17,7 @@ const VERSION_BYTES: u64 = 160;
 pub(super) struct Versions {
     values: VersionMap,
     /// The writes that replaced a version, oldest first.
-    replacements: TailMap<(HybridTime, Bytes), Replacement>,
+    replacements: TailMap<(HybridTime, SmallBytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
     history_bytes: u64,
     /// Earlier moments cannot be read. It moves only when a version goes, so a partition that nobody writes to can be read at any moment.
@@ -37,13 +37,13 @@ impl Versions {
     }
 
     /// The newest version at or before `moment`.
-    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Version {
+    pub(super) fn at(&self, key: &SmallBytes, moment: HybridTime) -> Version {
         let found = self.values.at(key, moment);
         found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
     }
 
     /// Adds a version, which is the key's newest.
-    pub(super) fn write(&mut self, key: Bytes, write: Write, time: HybridTime, now_ms: u64) {
+    pub(super) fn write(&mut self, key: SmallBytes, write: Write, time: HybridTime, now_ms: u64) {
         if mutated("versions/deletion-ignored") {
             let Write(Some(_)) = write else { return };
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
@@ -14,6 +13,7 @@ use testkit::hosts::Process;
 
 use crate::protocol::{Answer, Chore, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route};
+use crate::small_bytes::SmallBytes;
 
 /// What happens to a command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -67,7 +67,7 @@ pub(super) struct Pranks {
     /// How many commands tables have sent.
     pub(super) sent: usize,
     /// The home of the last transaction that has sent a `Prepare`, or its decision after that.
-    pub(super) last_home: Option<Bytes>,
+    pub(super) last_home: Option<SmallBytes>,
     /// What chance has done, and to which commands.
     pub(super) played: BTreeSet<(Phase, Prank)>,
 }
@@ -134,7 +134,7 @@ impl Route for Mischief {
         self.route.group_of(key)
     }
 
-    fn led(&self) -> Vec<Bytes> {
+    fn led(&self) -> Vec<SmallBytes> {
         self.route.led()
     }
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{ApplyContext, GroupId, Index, LogTime, Queryable, StateMachine};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
@@ -16,6 +15,7 @@ use testkit::hosts::{Process, WALL_START};
 use crate::Tablet;
 use crate::protocol::{Answer, Command, Query, Reply};
 use crate::route::{Freshness, Route};
+use crate::small_bytes::SmallBytes;
 
 /// How many earlier states of a group its replicas may still have, and for how long.
 const LAG_MAX: usize = 6;
@@ -35,20 +35,20 @@ struct Group {
 
 /// The groups, by the first key of each.
 #[derive(Clone)]
-pub(super) struct Model(Arc<Mutex<BTreeMap<Bytes, Group>>>);
+pub(super) struct Model(Arc<Mutex<BTreeMap<SmallBytes, Group>>>);
 
 impl Model {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new([(Bytes::new(), Group::default())].into())))
+        Self(Arc::new(Mutex::new([(SmallBytes::new(), Group::default())].into())))
     }
 
     pub(super) fn split(&self, at: &[u8]) {
         let (start, mut groups) = (self.start_of(at), self.0.lock().unwrap());
-        if start != at {
+        if *start != *at {
             let lower = groups.get_mut(&start).unwrap();
             let upper =
                 Group { tablet: lower.tablet.split_off(at), earlier: lower.earlier.clone(), ..*lower };
-            groups.insert(Bytes::copy_from_slice(at), upper);
+            groups.insert(SmallBytes::copy_from_slice(at), upper);
         }
     }
 
@@ -68,11 +68,11 @@ impl Model {
         self.0.lock().unwrap().get_mut(&start).unwrap().ahead_ms = ahead_ms;
     }
 
-    fn starts(&self) -> Vec<Bytes> {
+    fn starts(&self) -> Vec<SmallBytes> {
         self.0.lock().unwrap().keys().cloned().collect()
     }
 
-    fn start_of(&self, key: &[u8]) -> Bytes {
+    fn start_of(&self, key: &[u8]) -> SmallBytes {
         self.0.lock().unwrap().keys().rfind(|start| ***start <= *key).unwrap().clone()
     }
 
@@ -86,7 +86,7 @@ pub(super) struct ModelRoute {
     model: Model,
     process: Process,
     /// Brought up to date only when it proves wrong.
-    map: Mutex<Vec<Bytes>>,
+    map: Mutex<Vec<SmallBytes>>,
     random: Mutex<Random>,
 }
 
@@ -102,7 +102,7 @@ impl ModelRoute {
 
     fn with_group<T>(
         &self,
-        keys: &[Bytes],
+        keys: &[SmallBytes],
         needs_leader: bool,
         work: impl FnOnce(&mut Group) -> T,
     ) -> Result<T, Error> {
@@ -128,7 +128,7 @@ impl Route for ModelRoute {
             .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
     }
 
-    fn led(&self) -> Vec<Bytes> {
+    fn led(&self) -> Vec<SmallBytes> {
         self.model.starts().into_iter().skip(self.process.id().0 as usize - 1).step_by(4).collect()
     }
 
