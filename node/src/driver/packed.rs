@@ -73,7 +73,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     pub(super) fn end_turn(&mut self) -> bool {
         let Some(tenancy) = &mut self.tenancy else { return false };
         tenancy.end_turn(&mut self.replica);
-        if self.replica.is_economising() {
+        if self.replica.is_economising() || tenancy.is_idle_among_many(&self.replica.standing()) {
             self.replica.free_buffers();
             self.inputs.free_buffers();
         }

@@ -29,6 +29,8 @@ use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
 
+const MANY_AWAKE: u32 = 128;
+
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Tenancy {
     claim: Claim,
@@ -172,6 +174,11 @@ impl Tenancy {
             let followers = replica.engine().membership().voters().len().max(1) - 1;
             self.claim.0.mailbox.set_unhurried(followers / 2 + if has_sent_batch { followers } else { 0 });
         }
+    }
+
+    /// Whether no entry is under way, and so many replicas are awake that the buffers of their heartbeats add up.
+    pub(crate) fn is_idle_among_many(&self, standing: &Standing) -> bool {
+        self.shared_by >= MANY_AWAKE && standing.commit == standing.last
     }
 
     /// Whether a replica that cannot rest has been idle for long, and still has the buffers of its last work. Says so once.
