@@ -100,6 +100,40 @@ fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Eng
     }
 }
 
+fn quick_writes_share_the_messages_that_carry_only_the_commit_index<E: Engine>() {
+    const WRITES: u64 = 100;
+    let mut plan = Plan::quiet(8, 3, 1);
+    // Each write is committed before the next begins, which would carry its commit index.
+    plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);
+    plan.setup.weather.delay = plan.setup.disk_delay.clone();
+    let mut cluster = start_roomy::<E>(plan);
+    await_rest(&mut cluster, 3);
+    let (leader, before) = (cluster.leader(1).unwrap(), cluster.simulation.traffic().frames);
+    for _ in 0..WRITES {
+        let write = cluster.write(leader, 1);
+        cluster.run_for(Duration::from_millis(2));
+        write.take().unwrap().unwrap();
+    }
+    // Each follower gets the entry and answers. With a commit index for each there would be six.
+    let frames = cluster.simulation.traffic().frames - before;
+    assert!((4 * WRITES..5 * WRITES).contains(&frames), "{frames}");
+}
+
+fn entries_that_are_lost_after_the_leader_has_freed_them_come_from_its_log<E: Engine>() {
+    let (mut cluster, _) = thrifty::<E>(9);
+    cluster.simulation.cut(1, 3);
+    load(&mut cluster, &all(), 4 * HEARTBEAT);
+    let is_level = |cluster: &Cluster<E>| {
+        let mut applied = all().into_iter().map(|group| cluster.applied(group));
+        applied.all(|applied| applied.values().min() == applied.values().max())
+    };
+    assert!(!cluster.run_until(3 * HEARTBEAT, is_level));
+    cluster.simulation.heal();
+    assert!(cluster.run_until(TIMEOUT, is_level), "{}", cluster.simulation.journal());
+    assert_eq!(cluster.count("snapshots restored"), 0);
+    cluster.finish();
+}
+
 /// The groups that host 3 does not lead, if some of them rely on it.
 fn led_by_others<E: Engine>(cluster: &Cluster<E>, surplus: &[(u32, NodeId)]) -> Vec<u32> {
     let led: Vec<_> = surplus.iter().filter(|(group, _)| cluster.leader(*group) != Some(NodeId(3))).collect();
@@ -172,6 +206,8 @@ with_leaders! {
     one_follower_gets_its_entries_late_and_has_all_when_the_writes_end,
     on_hosts_with_few_groups_at_work_no_follower_lags,
     followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat,
+    quick_writes_share_the_messages_that_carry_only_the_commit_index,
+    entries_that_are_lost_after_the_leader_has_freed_them_come_from_its_log,
     if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
     a_read_at_a_follower_whose_entries_wait_is_quick,
     a_compaction_takes_no_entries_away_that_wait_for_a_follower,
