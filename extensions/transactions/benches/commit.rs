@@ -10,6 +10,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
 use quorate::{ApplyContext, FileLogs, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
@@ -203,7 +204,7 @@ async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
 async fn main() -> Result<()> {
     // `cargo test --all-targets` runs it without `--bench`.
     let has = |flag| std::env::args().any(|argument| argument == flag);
-    let (rounds, turn) = if has("--short") || !has("--bench") { (1, 20) } else { (100, 20) };
+    let (rounds, turn) = if has("--short") || !has("--bench") { (1_usize, 20) } else { (300, 20) };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (of_table, of_values) =
         (hosts(&folder.path().join("table")).await?, hosts(&folder.path().join("values")).await?);
@@ -228,7 +229,7 @@ async fn main() -> Result<()> {
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
     take_turns(singles.iter_mut().map(|(_, series)| series).collect(), rounds, turn).await?;
-    take_turns(writes.iter_mut().chain(&mut transactions).collect(), rounds, turn).await?;
+    take_turns(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), turn).await?;
     report(&singles, &writes, &transactions);
 
     join_all(tablets.iter().map(Partitions::shutdown)).await;
@@ -238,11 +239,13 @@ async fn main() -> Result<()> {
 }
 
 async fn take_turns(mut all: Vec<&mut Series>, rounds: usize, turn_ms: u64) -> Result<()> {
+    let mut prng = Prng(1);
     for _ in 0..rounds {
         for series in &mut all {
             series.turn(Duration::from_millis(turn_ms)).await?;
         }
-        all.rotate_left(1);
+        // A turn leaves timers and chores behind, so no kind is to follow the same one each time.
+        all.sort_by_cached_key(|_| prng.roll());
     }
     for series in all {
         series.latencies.sort();
