@@ -100,23 +100,41 @@ fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Eng
     }
 }
 
-fn quick_writes_share_the_messages_that_carry_only_the_commit_index<E: Engine>() {
-    const WRITES: u64 = 100;
-    let mut plan = Plan::quiet(8, 3, 1);
-    // Each write is committed before the next begins, which would carry its commit index.
+/// One group, in which a write takes about a millisecond.
+fn quick<E: Engine>(seed: u64) -> Cluster<E> {
+    let mut plan = Plan::quiet(seed, 3, 1);
     plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);
     plan.setup.weather.delay = plan.setup.disk_delay.clone();
     let mut cluster = start_roomy::<E>(plan);
     await_rest(&mut cluster, 3);
+    cluster
+}
+
+fn the_status_shows_a_lone_write_at_once_and_a_run_of_them_within_half_a_heartbeat<E: Engine>() {
+    let mut cluster = quick::<E>(10);
+    let leader = cluster.leader(1).unwrap();
+    for (writes, lag_ms) in [(1, 6), (30, 51), (1, 6), (200, 51)] {
+        let before = cluster.status(leader, 1).unwrap().applied;
+        let client = cluster.write_in_a_row(leader, 1, writes);
+        assert!(cluster.simulation.run_until(TIMEOUT, |_| client.is_over()));
+        cluster.run_for(Duration::from_millis(lag_ms));
+        assert_eq!(cluster.status(leader, 1).unwrap().applied.since(before), writes as u64);
+        cluster.run_for(HEARTBEAT);
+    }
+}
+
+fn in_a_run_of_quick_writes_the_entries_carry_the_commit_index<E: Engine>() {
+    const WRITES: u64 = 100;
+    let mut cluster = quick::<E>(8);
     let (leader, before) = (cluster.leader(1).unwrap(), cluster.simulation.traffic().frames);
     for _ in 0..WRITES {
         let write = cluster.write(leader, 1);
         cluster.run_for(Duration::from_millis(2));
         write.take().unwrap().unwrap();
     }
-    // Each follower gets the entry and answers. With a commit index for each there would be six.
+    // Each follower gets the entry and answers. The rest is for pulses, heartbeats and clocks.
     let frames = cluster.simulation.traffic().frames - before;
-    assert!((4 * WRITES..5 * WRITES).contains(&frames), "{frames}");
+    assert!((4 * WRITES..4 * WRITES + WRITES / 3).contains(&frames), "{frames}");
 }
 
 fn entries_that_are_lost_after_the_leader_has_freed_them_come_from_its_log<E: Engine>() {
@@ -171,7 +189,7 @@ fn a_compaction_takes_no_entries_away_that_wait_for_a_follower<E: Engine>() {
 }
 
 fn the_clients_of_a_group_come_to_share_each_entry<E: Engine>() {
-    const WRITES: u64 = 40;
+    const WRITES: u64 = 80;
     let mut cluster = resting::<E>(4);
     let (leader, others) = (cluster.leader(1).unwrap(), &all()[1..]);
     let before = cluster.status(leader, 1).unwrap().last;
@@ -206,7 +224,8 @@ with_leaders! {
     one_follower_gets_its_entries_late_and_has_all_when_the_writes_end,
     on_hosts_with_few_groups_at_work_no_follower_lags,
     followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat,
-    quick_writes_share_the_messages_that_carry_only_the_commit_index,
+    in_a_run_of_quick_writes_the_entries_carry_the_commit_index,
+    the_status_shows_a_lone_write_at_once_and_a_run_of_them_within_half_a_heartbeat,
     entries_that_are_lost_after_the_leader_has_freed_them_come_from_its_log,
     if_the_quickest_follower_hangs_writes_wait_for_a_heartbeat_and_then_no_more,
     a_read_at_a_follower_whose_entries_wait_is_quick,

@@ -14,13 +14,17 @@ const LIGHT: [u32; 2] = [2, 4];
 
 /// Only seeds of the form 3n + 2 give Multi-Paxos room for a burst: see `options.rs`.
 fn resting<E: Engine>(seed: u64) -> Cluster<E> {
-    resting_with(seed, HostConfig::default())
+    resting_with(seed, HostConfig::default(), TIMEOUT)
 }
 
-fn resting_with<E: Engine>(seed: u64, host_config: HostConfig) -> Cluster<E> {
+fn resting_with<E: Engine>(seed: u64, host_config: HostConfig, deadline: Duration) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 4);
     plan.host_config = host_config;
-    plan.config = NodeConfig::default().request_deadline(TIMEOUT);
+    plan.config = NodeConfig::default()
+        .heartbeat(deadline / 20)
+        .election_timeout_min(deadline / 2)
+        .election_timeout_max(deadline)
+        .request_deadline(deadline);
     let mut cluster = start_roomy(plan);
     await_rest(&mut cluster, 12);
     cluster
@@ -71,7 +75,7 @@ fn a_heavy_group_is_slowed_only_while_a_light_one_writes<E: Engine>() {
 }
 
 fn a_host_that_does_not_pace_slows_no_group<E: Engine>() {
-    let mut cluster = resting_with::<E>(5, HostConfig::default().paces(false));
+    let mut cluster = resting_with::<E>(5, HostConfig::default().paces(false), TIMEOUT);
     let leader = cluster.leader(HEAVY).unwrap();
     let slowest = burst(&mut cluster, leader, 640, Some(LIGHT[0]));
     assert!(slowest < QUICK / 3, "{slowest:?}");
@@ -85,19 +89,21 @@ fn a_paced_group_proposes_in_each_slot_though_no_answer_wakes_it<E: Engine>() {
         cluster.simulation.pause(follower);
     }
     (0..2000).for_each(|_| write_to(&mut cluster, Some(HEAVY)));
-    let [before, after] = [10, 40].map(|millis| {
+    let [before, after] = [30, 50].map(|millis| {
         cluster.run_for(Duration::from_millis(millis));
         cluster.status(leader, HEAVY).unwrap().last
     });
-    // A status lags by up to 5 ms.
-    assert!((17..=23).contains(&after.since(before)), "from {before} to {after}");
+    // The first status is from 50 ms after the run that made the group heavy. It stays so for another 34 ms, which are 17 slots.
+    assert!((15..=19).contains(&after.since(before)), "from {before} to {after}");
 }
 
 fn no_command_is_held_back_for_more_than_an_eighth_of_its_timeout<E: Engine>() {
-    let mut cluster = resting::<E>(2);
+    // In an eighth of this the window cannot grow enough for the burst.
+    let deadline = TIMEOUT / 4;
+    let mut cluster = resting_with::<E>(2, HostConfig::default(), deadline);
     let leader = cluster.leader(HEAVY).unwrap();
     let slowest = burst(&mut cluster, leader, 10_000, Some(LIGHT[0]));
-    assert!((TIMEOUT / 8..TIMEOUT / 8 + QUICK).contains(&slowest), "{slowest:?}");
+    assert!((deadline / 8..deadline / 8 + QUICK).contains(&slowest), "{slowest:?}");
 }
 
 fn every_law_holds_for_a_paced_group_under_each_fault<E: Engine>() {

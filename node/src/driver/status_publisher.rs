@@ -66,6 +66,10 @@ impl Published {
 
 /// The published status lags behind the log by up to this. Changes of role, and agreements of the members, are published at once.
 const SHOWN_EVERY: Duration = Duration::from_millis(5);
+/// The same for a group of a host in a run of quick writes. Each replica has a timer for it, which delays the writes of all groups.
+const SHOWN_EVERY_IN_RUN: Duration = Duration::from_millis(50);
+/// So many entries from one status to the next make a run.
+const RUN_ENTRIES_MIN: u64 = 3;
 /// The same on a busy host, whose groups may each have only a few writes in this time.
 const SHOWN_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 /// What changes without an entry, such as the progress of peers and why they are unreachable, is looked at again at the first event after
@@ -138,13 +142,20 @@ impl StatusPublisher {
         now: Time,
         shown: Published,
     ) {
+        let applied = self.shown.map_or(0, |before| shown.applied.since(before.applied));
+        self.next = if replica.is_economising() {
+            now + SHOWN_EVERY_IF_BUSY
+        } else if replica.is_hosted() && applied >= RUN_ENTRIES_MIN {
+            now + SHOWN_EVERY_IN_RUN
+        } else {
+            now + SHOWN_EVERY
+        };
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
             self.channel.0.set_upgrade(replica.upgrade());
         }
         self.channel.set(status_of(replica, transport.peers()));
         self.shown = Some(shown);
         self.stale = false;
-        self.next = now + if replica.is_economising() { SHOWN_EVERY_IF_BUSY } else { SHOWN_EVERY };
         self.look = self.next.max(now + LOOKED_AT_EVERY);
     }
 

@@ -14,7 +14,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds. On a
-    /// host with many busy groups, positions and members may be half a second old.
+    /// host, positions and members may be 50 ms old in a run of quick writes, and half a second if many groups are busy.
     pub fn status(&self) -> Status {
         self.shared.status.read(Status::clone)
     }

@@ -53,8 +53,9 @@ pub(crate) struct Economy {
     pub(crate) is_on: bool,
     /// The next entry waits for the clients that have just been answered.
     pub(crate) awaits_clients: bool,
-    /// The commit index at the last look.
+    /// The commit index and the end of the log at the last look.
     pub(crate) commit: Index,
+    pub(crate) last: Index,
     /// The engine gets no tick before this.
     pub(crate) ticks_from: Time,
     /// A follower has sent a request, and may wait for the commit index until then.

@@ -11,7 +11,7 @@ use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::pacing::Pacing;
 
-/// The least time between two messages that carry only the commit index.
+/// After a message that carries only the commit index, the next one waits until the group has had no entry for so long.
 const NOTICES_APART: Duration = Duration::from_millis(8);
 
 /// What a replica does without being asked.
@@ -116,6 +116,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let (timing, has_committed) =
             (cx.options.timing, std::mem::replace(&mut cx.economy.commit, log.commit) < log.commit);
         cx.economy.is_on = is_host_busy;
+        let has_appended = std::mem::replace(&mut cx.economy.last, cx.standing.last) < cx.standing.last;
+        if has_appended && !is_host_busy && cx.leads() && cx.now < cx.economy.notices_from {
+            // That entry has carried the commit index, and the next one probably will.
+            cx.economy.notices_from = cx.now + NOTICES_APART;
+        }
         if !cx.leads() || !is_host_busy {
             cx.economy.ticks_from = Time::ZERO;
         } else if has_committed {
@@ -148,11 +153,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.has_news()
     }
 
-    /// When news that waits becomes urgent.
+    /// When news becomes urgent. An entry under way counts already: setting the timer at its commit would delay the answer.
     #[inline]
     pub(crate) fn news_deadline(&self) -> Time {
-        let Context { economy, now, .. } = &self.cx;
-        if *now < economy.notices_from && self.has_news() { economy.notices_from } else { Time::MAX }
+        let Context { economy, now, standing, .. } = &self.cx;
+        let waits = *now < economy.notices_from && (standing.commit < standing.last || self.has_news());
+        if waits { economy.notices_from } else { Time::MAX }
     }
 
     /// Sends the commit index in a message of its own. The clients of a host often write to another group next, whose entry would queue
