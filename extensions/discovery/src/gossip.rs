@@ -46,6 +46,9 @@ const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
 const ANNOUNCED_MAX: usize = 3;
 /// That a machine has left is spread for so long after it has fallen silent.
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
+/// The record of a machine whose address another one has is kept until those who heard of it last have spread it, and so much longer.
+/// A machine that has forgotten it would learn it again, as that of a living one.
+const TOMBSTONE_KEPT: Duration = Duration::from_secs(30);
 /// A machine that has been silent for so long is forgotten.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
@@ -65,6 +68,11 @@ pub(crate) struct Gossip {
     rng: StdRng,
     now: Duration,
     outbox: Vec<(SocketAddr, Rumour)>,
+}
+
+/// How long a record is passed on after its machine has fallen silent.
+const fn spread_for(record: &Record) -> Duration {
+    if record.has_left { LEFT_SPREAD_MAX } else { SILENT_MAX }
 }
 
 impl Gossip {
@@ -149,15 +157,15 @@ impl Gossip {
     /// Forgets machines that are long gone or whose address another one has, and announces this one to those that it has just heard of.
     fn look_after_the_silent(&mut self) {
         let now = self.now;
-        let is_succeeded = |machine| {
-            let address = self.records.get(machine).map(|record| &record.address);
-            self.records
-                .iter()
-                .any(|it| Some(&it.address) == address && !self.silent.contains_key(&it.machine))
+        let is_succeeded = |old: &Record| {
+            self.silence(old.machine) >= 2 * spread_for(old) + TOMBSTONE_KEPT
+                && self
+                    .records
+                    .iter()
+                    .any(|it| it.address == old.address && !self.silent.contains_key(&it.machine))
         };
-        let is_gone = |machine: &MachineId| match self.silence(*machine) {
-            silence if silence < SILENT_MAX => false,
-            silence => silence >= FORGET_AFTER || is_succeeded(*machine),
+        let is_gone = |machine: &MachineId| {
+            self.silence(*machine) >= FORGET_AFTER || self.records.get(*machine).is_some_and(is_succeeded)
         };
         for machine in self.silent.keys().copied().filter(is_gone).collect::<Vec<_>>() {
             self.silent.remove(&machine);
@@ -178,7 +186,7 @@ impl Gossip {
 
     /// Records of the dead are not passed on, or a machine that has forgotten one would learn it again.
     fn spreads(&self, record: &Record) -> bool {
-        self.silence(record.machine) < if record.has_left { LEFT_SPREAD_MAX } else { SILENT_MAX }
+        self.silence(record.machine) < spread_for(record)
     }
 
     fn digest(&self) -> u32 {

@@ -139,6 +139,24 @@ fn a_dead_machine_is_forgotten_for_good() {
 }
 
 #[test]
+fn a_dead_machine_whose_address_another_one_has_never_seems_alive_again() {
+    for seed in 0..10 {
+        let mut network = formed(seed, (3, 3), None);
+        let dead = network.kill(2).machine;
+        let records = |network: &Network| -> Vec<Machine> {
+            let all = network.processes.values().flat_map(|process| process.agent.gossip().machines());
+            all.filter(|machine| machine.id == dead).collect()
+        };
+        network.run(Duration::from_millis(200 * seed));
+        network.start(2, None);
+        network.run(8 * SECOND);
+        let revived =
+            network.run_until(40 * SECOND, |network| records(network).iter().any(Machine::is_alive));
+        assert_eq!((revived, records(&network).len()), (None, 0), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_machine_that_was_removed_while_it_ran_stays_out_and_is_not_suspected() {
     for seed in 0..10 {
         let mut network = formed(seed, (4, 3), Some(REPLACE_AFTER));
