@@ -15,7 +15,7 @@ use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
 use quorate::{ApplyContext, FileLogs, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
 use quorate_partitions::{Partition, Partitions, Span};
-use quorate_transactions::{Table, Tablet};
+use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -200,11 +200,25 @@ async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
     Ok(members)
 }
 
+/// Commits in partitions whose history and outcomes are at their limits, as in a table that has run for long: each pays for collecting
+/// what an earlier one left.
+async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: bool) -> Result<Work> {
+    let mut config = TableConfig::default();
+    (config.history_bytes_max, config.outcome_bytes_max) = (1 << 20, 1 << 20);
+    let work = Work::Put(Table::with_config(tablets.clone(), config)?, keys.to_vec());
+    // A version and an outcome count as 160 bytes at least.
+    for _ in 0..if is_short { 0 } else { (1 << 20) / 160 } {
+        work.once().await?;
+    }
+    Ok(work)
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
     // `cargo test --all-targets` runs it without `--bench`.
     let has = |flag| std::env::args().any(|argument| argument == flag);
-    let (rounds, turn) = if has("--short") || !has("--bench") { (1_usize, 20) } else { (300, 20) };
+    let is_short = has("--short") || !has("--bench");
+    let (rounds, turn) = if is_short { (1_usize, 20) } else { (300, 20) };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (of_table, of_values) =
         (hosts(&folder.path().join("table")).await?, hosts(&folder.path().join("values")).await?);
@@ -224,6 +238,7 @@ async fn main() -> Result<()> {
         ("two writes in a row, to two partitions", write(&plain_keys[2..4])),
         ("a transaction that writes in two partitions", put(&keys[2..4])),
         ("... and reads both keys first", count(&keys[4..6])),
+        ("... or collects old versions", collecting(&tablets[here], &keys[6..], is_short).await?),
     ]
     .map(|(kind, work)| (kind, Series::of([work])));
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
