@@ -1,6 +1,7 @@
 //! What coordinators and tablets say to each other. Commands are in logs: add variants at the end, and change nothing else.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::name::{Attempt, TransactionName};
 use crate::small_bytes::SmallBytes;
@@ -8,6 +9,9 @@ use crate::time::{ClockAhead, HybridTime};
 
 /// The locks, and the commits, that one [`Leftovers`] lists.
 pub(crate) const LEFTOVERS_MAX: usize = 128;
+
+/// Keys of one transaction, encoded as a `Vec` is. Often there is one, which then costs no replica an allocation.
+pub(crate) type Keys = SmallVec<[SmallBytes; 1]>;
 
 /// What a transaction does with one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -60,7 +64,7 @@ pub struct Command {
 pub(crate) enum Chore {
     /// Frees the attempt's locks, and writes its values if it has committed. The partition must hold `keys`, so success proves that
     /// none of these is locked by it any more.
-    Finish { attempt: Attempt, keys: Vec<SmallBytes>, committed: Option<HybridTime> },
+    Finish { attempt: Attempt, keys: Keys, committed: Option<HybridTime> },
     /// Tells the home that all partitions have finished: only now may it forget the commit.
     Settle(TransactionName),
 }
@@ -70,13 +74,7 @@ pub(crate) enum Step {
     /// To a partition other than the home: checks what was read, locks it and what is written, and answers with a time after `after`.
     Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
     /// To the home, once the keys `prepared` are: checks and writes its own keys, and decides.
-    Commit {
-        attempt: Attempt,
-        after: HybridTime,
-        accesses: Vec<Access>,
-        prepared: Vec<SmallBytes>,
-        answer: SmallBytes,
-    },
+    Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Keys, answer: SmallBytes },
     /// To the home: aborts the attempt, unless it is decided.
     Abort(Attempt),
     /// To the home: aborts all attempts under the name, future ones too, unless one has committed.
@@ -295,5 +293,5 @@ impl Leftovers {
 pub(crate) struct Unsettled {
     pub(crate) attempt: Attempt,
     pub(crate) time: HybridTime,
-    pub(crate) keys: Vec<SmallBytes>,
+    pub(crate) keys: Keys,
 }

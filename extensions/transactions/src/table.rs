@@ -235,8 +235,7 @@ impl Table {
         answer: SmallBytes,
         deadline: Time,
     ) -> Result<T, Error> {
-        let name =
-            given.cloned().unwrap_or_else(|| self.coordinator.name(footprint.first.unwrap_or_default()));
+        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(footprint.first_key()));
         match self.coordinator.commit(name, footprint.accesses, answer.clone(), deadline).await {
             Ok(commit) if commit.answer == answer => Ok(result),
             Ok(commit) => result_of(commit),

@@ -1,14 +1,14 @@
 //! [`Transaction`]: what a closure reads and writes, until it is committed.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::{Payload, Time};
+use smallvec::SmallVec;
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
-use crate::protocol::{Access, Version, Write};
+use crate::protocol::{Access, Write};
 use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::view::decode;
@@ -25,23 +25,20 @@ pub struct Transaction {
     coordinator: Arc<Coordinator>,
     freshness: Freshness,
     deadline: Time,
-    first: Option<SmallBytes>,
-    /// Boxed, so that a node of the map is small enough for the fast path of an allocator.
-    touched: BTreeMap<SmallBytes, Box<Touch>>,
+    /// In the order in which their keys were first used.
+    accesses: Vec<Access>,
+    /// The positions in `accesses`, sorted by key.
+    index: SmallVec<[usize; 4]>,
+    /// The values that were read, by position.
+    values: Vec<Option<SmallBytes>>,
     bytes: usize,
     /// A read or write that failed. The run does not count then, whatever the closure makes of the error.
     failure: Option<Error>,
 }
 
-#[derive(Default)]
-struct Touch {
-    read: Option<Version>,
-    write: Option<Write>,
-}
-
 /// What a run has done.
 pub(crate) struct Footprint {
-    pub(crate) first: Option<SmallBytes>,
+    /// In the order in which their keys were first used.
     pub(crate) accesses: Vec<Access>,
     bytes: usize,
 }
@@ -52,8 +49,9 @@ impl Transaction {
             coordinator,
             freshness,
             deadline,
-            first: None,
-            touched: BTreeMap::new(),
+            accesses: Vec::new(),
+            index: SmallVec::new_const(),
+            values: Vec::new(),
             bytes: 0,
             failure: None,
         }
@@ -93,53 +91,56 @@ impl Transaction {
     }
 
     async fn value_of(&mut self, key: &SmallBytes) -> Result<Option<SmallBytes>, Error> {
-        match self.touch(key)? {
-            Touch { write: Some(Write(value)), .. } | Touch { read: Some(Version { value, .. }), .. } => {
-                return Ok(value.clone());
-            }
+        let position = self.touch(key)?;
+        match &self.accesses[position] {
+            Access { write: Some(Write(value)), .. } => return Ok(value.clone()),
+            Access { read: Some(_), .. } => return Ok(self.values[position].clone()),
             _ => {}
         }
         let version = self.coordinator.newest(key, self.freshness, self.deadline).await?;
-        Ok(self.touch(key)?.read.insert(version).value.clone())
+        self.accesses[position].read = Some(version.time);
+        self.values.resize(self.accesses.len(), None);
+        self.values[position].clone_from(&version.value);
+        Ok(version.value)
     }
 
     fn write(&mut self, key: &[u8], value: Option<SmallBytes>) -> Result<(), Error> {
         let added = value.as_ref().map_or(0, |value| value.len());
-        let replaced = self.touch(&SmallBytes::copy_from_slice(key))?.write.replace(Write(value));
+        let position = self.touch(key)?;
+        let replaced = self.accesses[position].write.replace(Write(value));
         self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
         check_bytes(self.bytes)
     }
 
-    fn touch(&mut self, key: &SmallBytes) -> Result<&mut Touch, Error> {
-        if !self.touched.contains_key(key) {
-            check_key(key)?;
-            if self.touched.len() >= TRANSACTION_KEYS_MAX {
-                return Err(Error::TooLarge { max: TRANSACTION_KEYS_MAX, unit: "keys" });
-            }
-            self.bytes += key.len();
-            check_bytes(self.bytes)?;
-            self.first.get_or_insert_with(|| key.clone());
+    /// The position of the key's access, which is added if there is none.
+    fn touch(&mut self, key: &[u8]) -> Result<usize, Error> {
+        let rank = match self.index.binary_search_by_key(&key, |position| &self.accesses[*position].key) {
+            Ok(rank) => return Ok(self.index[rank]),
+            Err(rank) => rank,
+        };
+        check_key(key)?;
+        let position = self.accesses.len();
+        if position >= TRANSACTION_KEYS_MAX {
+            return Err(Error::TooLarge { max: TRANSACTION_KEYS_MAX, unit: "keys" });
         }
-        Ok(self.touched.entry(key.clone()).or_default())
+        self.bytes += key.len();
+        check_bytes(self.bytes)?;
+        self.index.insert(rank, position);
+        self.accesses.push(Access { key: SmallBytes::copy_from_slice(key), read: None, write: None });
+        Ok(position)
     }
 
     /// What it has done, and the read or write that failed.
     pub(crate) fn into_footprint(self) -> (Footprint, Option<Error>) {
-        let access = |(key, touch): (_, Box<Touch>)| Access {
-            key,
-            read: touch.read.map(|version| version.time),
-            write: touch.write,
-        };
-        let footprint = Footprint {
-            first: self.first,
-            accesses: self.touched.into_iter().map(access).collect(),
-            bytes: self.bytes,
-        };
-        (footprint, self.failure)
+        (Footprint { accesses: self.accesses, bytes: self.bytes }, self.failure)
     }
 }
 
 impl Footprint {
+    pub(crate) fn first_key(&self) -> SmallBytes {
+        self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
+    }
+
     pub(crate) fn writes(&self) -> bool {
         self.accesses.iter().any(|access| access.write.is_some())
     }
@@ -168,6 +169,6 @@ fn check_bytes(bytes: usize) -> Result<(), Error> {
 
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.touched.keys()).finish()
+        f.debug_set().entries(self.accesses.iter().map(|access| &access.key)).finish()
     }
 }

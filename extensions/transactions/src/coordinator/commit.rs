@@ -3,21 +3,17 @@
 //! All partitions but the home prepare, at once. Then one entry in the home's log checks and writes the home's own keys, and is the
 //! decision. So the home locks nothing, and a transaction within one partition is that entry alone.
 
-use std::collections::BTreeMap;
-
-use consensus_api::{GroupId, Time};
+use consensus_api::Time;
 use futures::future::join_all;
 
-use crate::coordinator::{Coordinator, locked};
+use crate::coordinator::{ByGroup, Coordinator, locked};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Access, Commit, HeldKey, Reply, Step, Verdict};
+use crate::protocol::{Access, Commit, HeldKey, Keys, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
-
-type ByGroup = BTreeMap<GroupId, Vec<Access>>;
 
 /// Why an attempt has not committed.
 enum Setback {
@@ -37,19 +33,17 @@ impl Coordinator {
     pub(crate) async fn commit(
         &self,
         name: TransactionName,
-        accesses: Vec<Access>,
+        mut accesses: Vec<Access>,
         answer: SmallBytes,
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
         let after = self.now().max(self.latest()?.unwrap_or_default());
-        let (accesses, others) = self.divide(accesses, &attempt.name.home)?;
-        let prepared: Vec<SmallBytes> = others.values().flatten().map(|access| access.key.clone()).collect();
+        let others = self.take_others(&mut accesses, &attempt.name.home)?;
+        let prepared: Keys =
+            others.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
 
-        let votes = others.into_values().map(|accesses| self.prepare(&attempt, after, accesses, deadline));
-        let votes = join_all(votes).await;
-        let decided = match votes.into_iter().try_fold(after, |after, vote| vote.map(|time| after.max(time)))
-        {
+        let decided = match self.prepare_all(&attempt, after, others, deadline).await {
             Ok(after) => {
                 let (sent, prepared) = (attempt.clone(), prepared.clone());
                 self.decide(
@@ -78,13 +72,39 @@ impl Coordinator {
         }
     }
 
-    /// The accesses in the home's partition, and those in each other one.
-    fn divide(&self, accesses: Vec<Access>, home: &SmallBytes) -> Result<(Vec<Access>, ByGroup), Error> {
+    /// Takes out the accesses that are not in the home's partition.
+    fn take_others(
+        &self,
+        accesses: &mut Vec<Access>,
+        home: &SmallBytes,
+    ) -> Result<ByGroup<Vec<Access>>, Error> {
         if accesses.iter().all(|access| access.key == *home) {
-            return Ok((accesses, BTreeMap::new()));
+            return Ok(ByGroup::new());
         }
-        let mut others = self.by_group(accesses, |access| &access.key)?;
-        Ok((others.remove(&self.group_of(home)?).unwrap_or_default(), others))
+        let group = self.group_of(home)?;
+        let is_other =
+            |access: &mut Access| access.key != *home && self.route.group_of(&access.key) != Some(group);
+        self.by_group(accesses.extract_if(.., is_other), |access| &access.key)
+    }
+
+    /// Returns the time that the commit has to come after.
+    async fn prepare_all(
+        &self,
+        attempt: &Attempt,
+        after: HybridTime,
+        mut others: ByGroup<Vec<Access>>,
+        deadline: Time,
+    ) -> Result<HybridTime, Setback> {
+        let vote = |(_, accesses)| self.prepare(attempt, after, accesses, deadline);
+        match others.len() {
+            0 => Ok(after),
+            // Joining allocates, which is worth sparing the most common case.
+            1 => Ok(after.max(vote(others.remove(0)).await?)),
+            _ => {
+                let votes = join_all(others.into_iter().map(vote)).await;
+                votes.into_iter().try_fold(after, |after, vote| Ok(after.max(vote?)))
+            }
+        }
     }
 
     async fn prepare(

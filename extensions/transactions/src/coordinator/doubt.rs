@@ -72,7 +72,7 @@ impl Coordinator {
                 if let Some(time) = verdict.time_of(&held.holder) {
                     return Ok(Fate::Committed(time));
                 }
-                self.finish_abort(&held.holder, vec![held.key.clone()]);
+                self.finish_abort(&held.holder, [held.key.clone()].into());
                 // A holder that is forgotten may have committed, if its lock was seen on a replica that lags.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(Fate::Aborted);

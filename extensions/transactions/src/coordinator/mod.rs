@@ -7,12 +7,12 @@ mod reading;
 mod sweeper;
 mod timing;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::Error as RouteError;
+use smallvec::SmallVec;
 
 use self::outbox::Outbox;
 use self::timing::Timing;
@@ -28,6 +28,8 @@ use crate::time::{sleep_until, within};
 /// The longest pause before the second try; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
+
+type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
 pub(crate) struct Coordinator {
     route: Box<dyn Route>,
@@ -62,14 +64,20 @@ impl Coordinator {
         self.route.group_of(key).ok_or_else(|| Error::unavailable("the map of partitions is not known yet"))
     }
 
-    fn by_group<T>(
+    /// The items in one list for each partition, sorted by group.
+    fn by_group<T, L: Default + Extend<T>>(
         &self,
         items: impl IntoIterator<Item = T>,
         key: impl Fn(&T) -> &[u8],
-    ) -> Result<BTreeMap<GroupId, Vec<T>>, Error> {
-        let mut groups: BTreeMap<GroupId, Vec<T>> = BTreeMap::new();
+    ) -> Result<ByGroup<L>, Error> {
+        let mut groups = ByGroup::<L>::new();
         for item in items {
-            groups.entry(self.group_of(key(&item))?).or_default().push(item);
+            let group = self.group_of(key(&item))?;
+            let at = groups.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|at| {
+                groups.insert(at, (group, L::default()));
+                at
+            });
+            groups[at].1.extend([item]);
         }
         Ok(groups)
     }

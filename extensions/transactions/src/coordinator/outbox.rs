@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus_api::{GroupId, Time};
+use smallvec::{SmallVec, smallvec};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::coordinator::{Coordinator, locked};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Chore, HeldKey, Step};
+use crate::protocol::{Chore, HeldKey, Keys, Step};
 use crate::small_bytes::SmallBytes;
 use crate::time::{HybridTime, within};
 
@@ -39,6 +40,7 @@ pub(super) struct Outbox {
 
 #[derive(Default)]
 struct Queues {
+    /// A queue that was emptied stays for the next chore, until the courier looks.
     by_group: BTreeMap<GroupId, Queue>,
     bytes: usize,
     /// When the courier looks next; `None` if it waits for the bell.
@@ -54,7 +56,7 @@ struct Queue {
 #[derive(Default)]
 pub(super) struct Errands {
     pub(super) chores: Vec<Chore>,
-    pub(super) settlements: Vec<Arc<Settlement>>,
+    pub(super) settlements: SmallVec<[Arc<Settlement>; 2]>,
 }
 
 /// Counts the partitions that have yet to finish a commit.
@@ -92,7 +94,7 @@ impl Outbox {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        locked(&self.queues).by_group.is_empty()
+        locked(&self.queues).bytes == 0
     }
 
     /// The oldest chores for that group, as many as one command takes.
@@ -108,7 +110,7 @@ impl Outbox {
             errands.settlements.extend(settlement);
         }
         if queue.chores.is_empty() {
-            queues.by_group.remove(&group);
+            queue.due = Time::MAX;
         }
         queues.bytes -= bytes;
         errands
@@ -117,6 +119,7 @@ impl Outbox {
     /// The groups whose chores are due, and when the next are.
     fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
         let mut queues = locked(&self.queues);
+        queues.by_group.retain(|_, queue| !queue.chores.is_empty());
         // An alarm stays when its chores have got a ride. Otherwise each of the next ones would ring the bell.
         let pending = queues.alarm.filter(|alarm| *alarm > now);
         queues.alarm = queues.by_group.values().map(|queue| queue.due).chain(pending).min();
@@ -127,11 +130,11 @@ impl Outbox {
 
 impl Coordinator {
     /// Has the partitions of `keys` write what the attempt has prepared, and then tells its home.
-    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Vec<SmallBytes>, time: HybridTime) {
-        let groups = self.by_group(keys, |key| key).unwrap_or_default();
-        if groups.is_empty() {
+    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Keys, time: HybridTime) {
+        if keys.is_empty() {
             return;
         }
+        let groups = self.by_group(keys, |key| key).unwrap_or_default();
         let left = AtomicUsize::new(groups.len());
         let settlement = Arc::new(Settlement { name: attempt.name.clone(), left });
         for (group, keys) in groups {
@@ -143,13 +146,13 @@ impl Coordinator {
     /// Finishes another's commit in the one partition in which its lock was met.
     pub(super) fn finish_for(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
         if let Ok(group) = self.group_of(&key) {
-            let chore = Chore::Finish { attempt: holder, keys: vec![key], committed: Some(time) };
+            let chore = Chore::Finish { attempt: holder, keys: smallvec![key], committed: Some(time) };
             self.outbox.push(group, chore, None, self.clock.now() + LINGER);
         }
     }
 
     /// Frees the attempt's locks without delay: the home may know nothing of this abort, and then others wait for them.
-    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Vec<SmallBytes>) {
+    pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys) {
         for (group, keys) in self.by_group(keys, |key| key).unwrap_or_default() {
             let chore = Chore::Finish { attempt: attempt.clone(), keys, committed: None };
             self.outbox.push(group, chore, None, self.clock.now());
@@ -211,5 +214,8 @@ mod tests {
         assert!(!rings_at(Time::ZERO + LINGER / 2));
         assert_eq!(outbox.due(alarm), (Vec::new(), None));
         assert!(rings_at(alarm));
+
+        outbox.push(group, Chore::Settle(name.clone()), None, alarm + 2 * LINGER);
+        assert_eq!(outbox.due(alarm + LINGER).0, [], "a chore is not due by the time of one that has left");
     }
 }

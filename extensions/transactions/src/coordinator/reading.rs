@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use consensus_api::Time;
 use futures::future::try_join_all;
 
-use crate::coordinator::Coordinator;
 use crate::coordinator::doubt::Fate;
+use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Answer, HeldKey, Query, Reply, Row, Step, Verdict, Version};
@@ -55,8 +55,12 @@ impl Coordinator {
 
     /// The keys of one query each.
     fn batches(&self, keys: &[SmallBytes]) -> Result<Vec<Vec<SmallBytes>>, Error> {
-        let groups = self.by_group(keys.iter().cloned(), |key| key)?;
-        Ok(groups.values().flat_map(|keys| keys.chunks(QUERY_KEYS_MAX)).map(<[SmallBytes]>::to_vec).collect())
+        let groups: ByGroup<Vec<_>> = self.by_group(keys.iter().cloned(), |key| key)?;
+        Ok(groups
+            .iter()
+            .flat_map(|(_, keys)| keys.chunks(QUERY_KEYS_MAX))
+            .map(<[SmallBytes]>::to_vec)
+            .collect())
     }
 
     /// Reads at a moment that is not before any commit of these keys that was answered before this call.

@@ -127,7 +127,7 @@ impl Coordinator {
     async fn break_lock(&self, held: HeldKey, deadline: Time) -> Result<(), Error> {
         match self.abort_holder(&held, deadline).await?.time_of(&held.holder) {
             Some(time) => self.finish_for(held, time),
-            None => self.finish_abort(&held.holder, vec![held.key]),
+            None => self.finish_abort(&held.holder, [held.key].into()),
         }
         Ok(())
     }

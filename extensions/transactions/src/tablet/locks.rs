@@ -3,9 +3,10 @@
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::name::Attempt;
-use crate::protocol::{Access, HeldKey, Write};
+use crate::protocol::{Access, HeldKey, Keys, Write};
 use crate::small_bytes::SmallBytes;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
@@ -16,8 +17,8 @@ const READERS_MAX: usize = 256;
 /// A key has one lock that writes, or any number that only read. Nobody queues for a lock, so there are no deadlocks.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
-    by_key: TailMap<SmallBytes, Vec<Lock>>,
-    by_holder: TailMap<Attempt, Vec<SmallBytes>>,
+    by_key: TailMap<SmallBytes, SmallVec<[Lock; 1]>>,
+    by_holder: TailMap<Attempt, Keys>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ struct Lock {
 
 impl Locks {
     fn of(&self, key: &SmallBytes) -> &[Lock] {
-        self.by_key.get(key).map_or(&[], Vec::as_slice)
+        self.by_key.get(key).map_or(&[], SmallVec::as_slice)
     }
 
     pub(super) fn holds(&self, key: &SmallBytes, holder: &Attempt) -> bool {
@@ -60,23 +61,23 @@ impl Locks {
         }
     }
 
-    /// Frees all locks of the attempt, and returns the writes that it had prepared.
-    pub(super) fn release(&mut self, holder: &Attempt) -> Vec<(SmallBytes, Write)> {
-        let mut writes = Vec::new();
+    /// Frees all locks of the attempt, and passes on the writes that it had prepared.
+    pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(SmallBytes, Write)) {
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
-            let own = locks.extract_if(.., |lock| lock.holder == *holder);
-            writes.extend(own.filter_map(|lock| Some((key.clone(), lock.write?))));
+            let own = locks.iter().position(|lock| lock.holder == *holder).map(|at| locks.remove(at));
             if !locks.is_empty() {
-                self.by_key.insert(key, locks);
+                self.by_key.insert(key.clone(), locks);
+            }
+            if let Some(write) = own.and_then(|lock| lock.write) {
+                prepared(key, write);
             }
         }
-        writes
     }
 
     /// One key of each holder, oldest first.
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
-        let held = |(holder, keys): (&Attempt, &Vec<SmallBytes>)| {
+        let held = |(holder, keys): (&Attempt, &Keys)| {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
@@ -89,8 +90,8 @@ impl Locks {
         upper
     }
 
-    fn of_keys(by_key: TailMap<SmallBytes, Vec<Lock>>) -> Self {
-        let mut by_holder: TailMap<Attempt, Vec<SmallBytes>> = TailMap::default();
+    fn of_keys(by_key: TailMap<SmallBytes, SmallVec<[Lock; 1]>>) -> Self {
+        let mut by_holder: TailMap<Attempt, Keys> = TailMap::default();
         for (key, locks) in by_key.entries() {
             locks
                 .iter()

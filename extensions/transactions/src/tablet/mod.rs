@@ -11,7 +11,6 @@ mod versions;
 use std::time::Duration;
 
 use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
-use imbl::OrdMap;
 use quorate_partitions::Partition;
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +30,10 @@ use crate::time::{HybridClock, HybridTime};
 const COLLECTED_PER_KEY: usize = 4;
 /// The records that [`Step::Collect`] removes at once.
 const COLLECTED_MAX: usize = 1024;
-/// A tablet with more versions leaves its node's task: a split visits them all, and would hold up heartbeats.
-const INLINE_VERSIONS_MAX: usize = 1 << 16;
+/// A tablet with more keys leaves its node's task: a split visits them all, and would hold up heartbeats.
+const INLINE_KEYS_MAX: usize = 1 << 16;
+/// Likewise for its history, which a split gets through faster. The default `history_bytes_max` stays below this.
+const INLINE_HISTORY_BYTES_MAX: u64 = 80 << 20;
 
 /// One partition of a [`Table`](crate::Table): versions of values, locks, and decisions. Open `Partitions<Tablet>` and give them to the
 /// table; only it makes commands.
@@ -145,13 +146,14 @@ impl Tablet {
     }
 
     fn finish(&mut self, attempt: Attempt, committed: Option<HybridTime>, limits: Limits) {
-        let writes = self.locks.release(&attempt);
-        if let Some(time) = committed {
-            // Whoever writes these keys next, also those that were only read, must come after this commit.
-            if !mutated("tablet/commit-time-unheard") {
-                self.clock.advance(time);
+        self.locks.release(&attempt, |key, write| {
+            if let Some(time) = committed {
+                self.versions.write(key, write, time, self.now_ms);
             }
-            writes.into_iter().for_each(|(key, write)| self.versions.write(key, write, time, self.now_ms));
+        });
+        // Whoever writes these keys next, also those that were only read, must come after this commit.
+        if !mutated("tablet/commit-time-unheard") {
+            self.clock.advance(committed.unwrap_or_default());
         }
         // A name from the future has locked nothing, and gets no record.
         if self.observe(attempt.name.born, limits).is_ok() {
@@ -213,7 +215,8 @@ impl StateMachine for Tablet {
     }
 
     fn may_block(&self) -> bool {
-        self.versions.count() > INLINE_VERSIONS_MAX
+        self.versions.key_count() > INLINE_KEYS_MAX
+            || self.versions.history_bytes() > INLINE_HISTORY_BYTES_MAX
     }
 
     snapshot_with_serde!();
@@ -259,14 +262,4 @@ impl Partition for Tablet {
         }
         upper
     }
-}
-
-/// Takes the entries out whose keys are wanted.
-fn take_where<K: Ord + Clone, V: Clone>(
-    map: &mut OrdMap<K, V>,
-    is_wanted: impl Fn(&K) -> bool,
-) -> OrdMap<K, V> {
-    let (taken, left) = std::mem::take(map).into_iter().partition(|(key, _)| is_wanted(key));
-    *map = left;
-    taken
 }

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Commit, Limits, Unsettled, Verdict};
-use crate::small_bytes::SmallBytes;
+use crate::protocol::{Commit, Keys, Limits, Unsettled, Verdict};
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
@@ -19,7 +18,7 @@ const RECORD_BYTES: u64 = 160;
 pub(super) struct Outcomes {
     /// Commits, with the keys that other partitions may still have locked. These never expire: a partition that was down for a week
     /// must still learn that it has to write.
-    unsettled: TailMap<TransactionName, (Commit, Vec<SmallBytes>)>,
+    unsettled: TailMap<TransactionName, (Commit, Keys)>,
     /// The other names of which this is the home, each with the log time of its record: committed, or else withdrawn.
     settled: TailMap<TransactionName, (u64, Option<Commit>)>,
     /// Attempts that were aborted or finished here, and when, so that a command of theirs that comes late does nothing.
@@ -51,13 +50,7 @@ impl Outcomes {
         self.of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
-    pub(super) fn commit(
-        &mut self,
-        name: TransactionName,
-        commit: Commit,
-        prepared: Vec<SmallBytes>,
-        now_ms: u64,
-    ) {
+    pub(super) fn commit(&mut self, name: TransactionName, commit: Commit, prepared: Keys, now_ms: u64) {
         let mut is_settled = prepared.is_empty();
         is_settled |= mutated("outcomes/unsettled-commit-expires");
         if is_settled {

@@ -1,48 +1,98 @@
-//! [`TailMap`]: an ordered map that is cheap to clone, and to change at its upper end.
+//! [`TailMap`]: an ordered map that is cheap to clone, and to change at both ends.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::ops::Bound;
+use std::sync::Arc;
 
-use imbl::OrdMap;
+use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// When the tail has so many entries, all but the last few move to the tree.
-const TAIL_MAX: usize = 128;
+/// A page is split when it has so many entries.
+const PAGE_ENTRIES_MAX: usize = 128;
+/// A full tail keeps so many, because keys come only roughly in order.
 const TAIL_KEPT: usize = 16;
 
-/// A persistent tree, and a short sorted list of the greatest keys.
+/// Entries in ascending order.
+type Page<K, V> = VecDeque<(K, V)>;
+
+/// A sorted list in pages. Clones share all but the last page, the tail, and copy one when they change it.
 ///
-/// Most of a tablet's maps are sorted by time or hold a few locks. So a commit seldom has to walk down a tree, whose nodes have left the
-/// processor's cache since the last one. Where an entry is kept shows nowhere, so replicas may differ in that.
+/// A tablet's maps are sorted by time or hold a few locks: a commit adds at one end, and expires at the other. Both take constant time
+/// here, where the nodes of a tree have left the processor's cache since the last commit. Where pages end shows nowhere, so replicas may
+/// differ in that.
 #[derive(Clone, Debug)]
-pub(super) struct TailMap<K: Ord, V> {
-    tree: OrdMap<K, V>,
-    /// Above all keys of the tree.
-    tail: Vec<(K, V)>,
+pub(super) struct TailMap<K, V> {
+    /// None is empty.
+    pages: VecDeque<Arc<Page<K, V>>>,
+    tail: Page<K, V>,
 }
 
 impl<K: Ord + Clone, V: Clone> TailMap<K, V> {
-    /// The place of the key in the tail, or where it would go there; `None` if it belongs in the tree.
-    fn place(&self, key: &K) -> Option<Result<usize, usize>> {
-        if self.tail.last().is_some_and(|(last, _)| last < key) {
-            return Some(Err(self.tail.len()));
+    fn page(&self, number: usize) -> &Page<K, V> {
+        self.pages.get(number).map_or(&self.tail, |page| page)
+    }
+
+    /// The number of the key's page, and its place there or where it would go.
+    #[inline]
+    fn place(&self, key: &K) -> (usize, Result<usize, usize>) {
+        match self.tail.back() {
+            Some((last, _)) if last < key => (self.pages.len(), Err(self.tail.len())),
+            None if self.pages.is_empty() => (0, Err(0)),
+            _ => self.search(key),
         }
-        let place = self.tail.binary_search_by(|(held, _)| held.cmp(key));
-        (place != Err(0) || self.tree.get_max().is_none_or(|(max, _)| max < key)).then_some(place)
+    }
+
+    fn search(&self, key: &K) -> (usize, Result<usize, usize>) {
+        let number = if self.tail.front().is_some_and(|(first, _)| first <= key) {
+            self.pages.len()
+        } else {
+            self.pages.partition_point(|page| page.back().is_some_and(|(last, _)| last < key))
+        };
+        (number, self.page(number).binary_search_by(|(held, _)| held.cmp(key)))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pages.iter().map(|page| page.len()).sum::<usize>() + self.tail.len()
     }
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.place(key).map_or_else(|| self.tree.get(key), |place| Some(&self.tail[place.ok()?].1))
+        let (number, place) = self.place(key);
+        Some(&self.page(number)[place.ok()?].1)
+    }
+
+    /// The last entry at or before the key.
+    pub(super) fn floor(&self, key: &K) -> Option<&(K, V)> {
+        match self.place(key) {
+            (number, Ok(at)) => self.page(number).get(at),
+            (number, Err(0)) => self.page(number.checked_sub(1)?).back(),
+            (number, Err(at)) => self.page(number).get(at - 1),
+        }
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {
-        match self.place(&key) {
-            None => drop(self.tree.insert(key, value)),
-            Some(Ok(at)) => self.tail[at].1 = value,
-            Some(Err(at)) => self.tail.insert(at, (key, value)),
+        let (number, place) = self.place(&key);
+        let page = self.pages.get_mut(number).map_or(&mut self.tail, Arc::make_mut);
+        match place {
+            Ok(at) => page[at].1 = value,
+            // The history of most keys never gets a second entry.
+            Err(_) if page.capacity() == 0 => *page = [(key, value)].into(),
+            Err(at) if at == page.len() => page.push_back((key, value)),
+            Err(at) => page.insert(at, (key, value)),
         }
-        if self.tail.len() >= TAIL_MAX {
-            self.tree.extend(self.tail.drain(..TAIL_MAX - TAIL_KEPT));
+        if page.len() >= PAGE_ENTRIES_MAX {
+            self.split(number);
         }
+    }
+
+    #[cold]
+    fn split(&mut self, number: usize) {
+        let (page, at) = match self.pages.get_mut(number) {
+            Some(page) => (Arc::make_mut(page), PAGE_ENTRIES_MAX / 2),
+            None => (&mut self.tail, PAGE_ENTRIES_MAX - TAIL_KEPT),
+        };
+        let lower = page.drain(..at).collect();
+        self.pages.insert(number, Arc::new(lower));
     }
 
     /// Changes the value of a key, which begins as the default.
@@ -56,19 +106,34 @@ impl<K: Ord + Clone, V: Clone> TailMap<K, V> {
     }
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        match self.place(key) {
-            None => self.tree.remove(key),
-            Some(place) => Some(self.tail.remove(place.ok()?).1),
-        }
+        let (number, place) = self.place(key);
+        let at = place.ok()?;
+        self.take(number, |page| page.remove(at)).map(|(_, value)| value)
     }
 
     pub(super) fn first(&self) -> Option<&(K, V)> {
-        self.tree.get_min().or(self.tail.first())
+        self.page(0).front()
     }
 
     pub(super) fn pop_first(&mut self) -> Option<(K, V)> {
-        let key = self.first()?.0.clone();
-        self.remove(&key).map(|value| (key, value))
+        self.take(0, Page::pop_front)
+    }
+
+    fn take(
+        &mut self,
+        number: usize,
+        entry: impl FnOnce(&mut Page<K, V>) -> Option<(K, V)>,
+    ) -> Option<(K, V)> {
+        let page = self.pages.get_mut(number).map_or(&mut self.tail, Arc::make_mut);
+        let taken = entry(page);
+        // A few entries that stay must not hold the memory of a full page each.
+        if page.capacity() > TAIL_KEPT.max(8 * page.len()) {
+            page.shrink_to_fit();
+        }
+        if page.is_empty() && number < self.pages.len() {
+            self.pages.remove(number);
+        }
+        taken
     }
 
     /// In ascending order.
@@ -78,26 +143,29 @@ impl<K: Ord + Clone, V: Clone> TailMap<K, V> {
 
     /// In ascending order.
     pub(super) fn entries_from(&self, start: Bound<K>) -> impl Iterator<Item = (&K, &V)> {
-        let skipped = self.tail.partition_point(|(key, _)| match &start {
-            Bound::Included(start) => key < start,
-            Bound::Excluded(start) => key <= start,
-            Bound::Unbounded => false,
-        });
-        self.tree
-            .range((start, Bound::Unbounded))
-            .chain(self.tail[skipped..].iter().map(|(key, value)| (key, value)))
+        let (number, skipped) = match start.map(|key| self.place(&key)) {
+            Bound::Excluded((number, Ok(at))) => (number, at + 1),
+            Bound::Included((number, Ok(at) | Err(at))) | Bound::Excluded((number, Err(at))) => (number, at),
+            Bound::Unbounded => (0, 0),
+        };
+        let entries = (number..=self.pages.len()).flat_map(|number| self.page(number));
+        entries.skip(skipped).map(|(key, value)| (key, value))
     }
 
     /// Takes the entries out whose keys are wanted.
     pub(super) fn take_where(&mut self, is_wanted: impl Fn(&K) -> bool) -> Self {
-        let tail = self.tail.extract_if(.., |(key, _)| is_wanted(key)).collect();
-        Self { tree: super::take_where(&mut self.tree, is_wanted), tail }
+        let (Self { pages, tail }, mut taken) = (mem::take(self), Self::default());
+        for (key, value) in pages.into_iter().flat_map(Arc::unwrap_or_clone).chain(tail) {
+            let half = if is_wanted(&key) { &mut taken } else { &mut *self };
+            half.insert(key, value);
+        }
+        taken
     }
 }
 
-impl<K: Ord, V> Default for TailMap<K, V> {
+impl<K, V> Default for TailMap<K, V> {
     fn default() -> Self {
-        Self { tree: OrdMap::new(), tail: Vec::new() }
+        Self { pages: VecDeque::new(), tail: Page::new() }
     }
 }
 
@@ -110,43 +178,63 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for TailMap<K, V> {
 /// As any map.
 impl<K: Ord + Clone + Serialize, V: Clone + Serialize> Serialize for TailMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut all = self.tree.clone();
-        all.extend(self.tail.iter().cloned());
-        all.serialize(serializer)
+        let mut map = serializer.serialize_map(Some(self.len()))?;
+        self.entries().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        map.end()
     }
 }
 
 impl<'de, K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>> Deserialize<'de> for TailMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { tree: OrdMap::deserialize(deserializer)?, tail: Vec::new() })
+        let mut map = Self::default();
+        BTreeMap::deserialize(deserializer)?.into_iter().for_each(|(key, value)| map.insert(key, value));
+        Ok(map)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use consensus_api::{Payload, Prng};
 
     use super::*;
 
     #[test]
+    fn pages_shrink_with_their_entries_and_go_with_the_last() {
+        let mut map = TailMap::default();
+        (0..3_000).for_each(|key| map.insert(key, ()));
+        (0..3_000).filter(|key| key % 300 > 0).for_each(|key| map.remove(&key).unwrap());
+        assert_eq!(map.pages.len(), 10);
+        assert!(map.pages.iter().all(|page| page.capacity() <= TAIL_KEPT));
+        assert_eq!((map.floor(&599), map.floor(&5_000)), (Some(&(300, ())), Some(&(2_700, ()))));
+        assert!(std::iter::from_fn(|| map.pop_first()).map(|(key, ())| key).eq((0..3_000).step_by(300)));
+    }
+
+    #[test]
     fn it_does_what_a_map_does_and_has_the_same_bytes() {
         let (mut map, mut model, mut prng) = (TailMap::<u64, u64>::default(), BTreeMap::new(), Prng(1));
-        let mut tree_max = 0;
-        for step in 0..5_000 {
-            // Keys mostly grow, as times do.
-            let key = step / 2 + prng.roll() % 60;
-            match prng.roll() % 100 {
+        let (mut snapshot, mut pages_max) = ((map.clone(), model.clone()), 0);
+        for step in 0..9_000 {
+            // By turns keys grow as times do, fall anywhere, and mostly go.
+            let phase = step / 1000 % 3;
+            let key = step / 3000 * 2000
+                + if phase == 0 { step % 1000 * 2 + prng.roll() % 60 } else { prng.roll() % 2000 };
+            match prng.roll() % if phase == 2 { 220 } else { 1000 } {
                 0 => map = TailMap::decode(map.into_bytes().unwrap()).unwrap(),
                 1 => {
-                    let taken = map.take_where(|held| held % 2 == key % 2);
-                    assert!(taken.entries().eq(model.iter().filter(|(held, _)| *held % 2 == key % 2)));
-                    model.retain(|held, _| held % 2 != key % 2);
+                    let taken = map.take_where(|held| held % 4 == key % 4);
+                    assert!(taken.entries().eq(model.iter().filter(|(held, _)| *held % 4 == key % 4)));
+                    model.retain(|held, _| held % 4 != key % 4);
                 }
-                2..20 => assert_eq!(map.remove(&key), model.remove(&key)),
-                20..30 => assert_eq!(map.pop_first(), model.pop_first()),
-                30..40 => {
+                2..10 => {
+                    assert!(snapshot.0.entries().eq(&snapshot.1), "a clone has changed");
+                    snapshot = (map.clone(), model.clone());
+                }
+                10..130 => {
+                    let key = model.range(key..).next().map_or(key, |(held, _)| *held);
+                    assert_eq!(map.remove(&key), model.remove(&key));
+                }
+                130..200 => assert_eq!(map.pop_first(), model.pop_first()),
+                200..300 => {
                     map.update(key, |value| *value += 1);
                     *model.entry(key).or_default() += 1;
                 }
@@ -155,13 +243,18 @@ mod tests {
                     model.insert(key, step);
                 }
             }
-            assert_eq!(map.get(&(key ^ 1)), model.get(&(key ^ 1)));
-            for start in [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded] {
-                assert!(map.entries_from(start).eq(model.range((start, Bound::Unbounded))));
+            let near = key ^ 1;
+            assert_eq!((map.len(), map.get(&near)), (model.len(), model.get(&near)));
+            assert_eq!(map.floor(&near).map(|(key, value)| (key, value)), model.range(..=near).next_back());
+            for start in [Bound::Included(near), Bound::Excluded(near)] {
+                assert!(map.entries_from(start).take(3).eq(model.range((start, Bound::Unbounded)).take(3)));
             }
-            tree_max = tree_max.max(map.tree.len());
+            for page in &map.pages {
+                assert!((1..PAGE_ENTRIES_MAX).contains(&page.len()));
+            }
+            pages_max = pages_max.max(map.pages.len());
         }
-        assert!(tree_max > TAIL_MAX, "both parts were used");
-        assert_eq!(map.into_bytes().unwrap(), model.into_bytes().unwrap());
+        assert!(pages_max > 5, "{pages_max}");
+        assert_eq!(snapshot.0.into_bytes(), snapshot.1.into_bytes());
     }
 }

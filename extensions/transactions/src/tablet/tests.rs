@@ -9,7 +9,7 @@ use testkit::Random;
 use super::Tablet;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Chore, Command, HeldKey, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
+    Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
 };
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
@@ -111,7 +111,7 @@ impl Log {
     }
 
     fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
-        let finish = Chore::Finish { attempt: attempt.clone(), keys: Vec::new(), committed };
+        let finish = Chore::Finish { attempt: attempt.clone(), keys: Keys::new(), committed };
         self.apply(vec![finish], Step::Collect(SmallBytes::new()));
     }
 
@@ -262,7 +262,7 @@ fn a_commit_is_remembered_until_it_is_settled_however_long_that_takes() {
     log.tablet = log.tablet.split_off(b"m");
     log.pass(YEAR_MS);
     assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
-    assert_eq!(log.tablet.leftovers(None).unsettled[0].keys, [bytes("far")]);
+    assert_eq!(log.tablet.leftovers(None).unsettled[0].keys[..], [bytes("far")]);
     assert_eq!(log.apply(vec![Chore::Settle(attempt.name.clone())], Step::Abort(attempt.clone())), commit);
     log.pass(LIMITS.outcome_ms);
     assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
@@ -328,6 +328,19 @@ fn new_names_are_good_after_the_logs_own_time_has_jumped() {
     assert_eq!(log.write(&[put("a", "2")]).wall(), LogTime(NOON + 1));
 }
 
+#[test]
+fn it_leaves_its_nodes_task_for_many_keys_and_not_for_the_default_history() {
+    let mut log = Log::new();
+    let large = [put("hot", &"v".repeat(256 << 10))];
+    for (limits, may_block) in [(LIMITS, true), (crate::TableConfig::default().limits(), false)] {
+        log.limits = limits;
+        (0..400).for_each(|_| _ = log.write(&large));
+        assert_eq!(log.tablet.may_block(), may_block);
+    }
+    log.write(&(0..super::INLINE_KEYS_MAX).map(|key| put(&key.to_string(), "")).collect::<Vec<_>>());
+    assert!(log.tablet.may_block());
+}
+
 /// A log with something in every part of its state, and a command of each kind.
 fn specimen() -> (Log, Vec<Command>) {
     let mut log = Log::new();
@@ -337,7 +350,7 @@ fn specimen() -> (Log, Vec<Command>) {
     log.prepare(&held, &[put("b", "2"), read("c", HybridTime::ZERO)]);
     let time = committed(log.commit(&decided, &[], &["far"]));
     let chores = vec![
-        Chore::Finish { attempt: held, keys: vec![bytes("b")], committed: Some(time) },
+        Chore::Finish { attempt: held, keys: [bytes("b")].into(), committed: Some(time) },
         Chore::Settle(decided.name),
     ];
     let accesses = vec![put("a", "3"), read("b", time)];
@@ -347,7 +360,7 @@ fn specimen() -> (Log, Vec<Command>) {
             attempt: next.clone(),
             after: time,
             accesses,
-            prepared: vec![bytes("z")],
+            prepared: [bytes("z")].into(),
             answer: bytes("ok"),
         },
         Step::Abort(next.clone()),

@@ -68,33 +68,24 @@ impl Versions {
     /// Removes up to `count` versions that were replaced long enough ago, or for which there is no room.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for _ in 0..count {
-            let Some(((time, key), Replacement { at_ms, bytes })) = self.replacements.first() else {
+            let is_kept = |at_ms| {
+                now_ms.saturating_sub(at_ms) < limits.history_ms
+                    && self.history_bytes <= limits.history_bytes_max
+            };
+            if self.history_since_ms().is_some_and(is_kept) {
+                return;
+            }
+            let Some(((time, key), Replacement { bytes, .. })) = self.replacements.pop_first() else {
                 return;
             };
-            if now_ms.saturating_sub(*at_ms) < limits.history_ms
-                && self.history_bytes <= limits.history_bytes_max
-            {
-                return;
+            self.history_bytes = self.history_bytes.saturating_sub(bytes);
+            let is_deletion = self.values.collect(&key, time);
+            let mut moves_horizon = true;
+            moves_horizon &= !mutated("versions/horizon-stays");
+            if mutated("versions/deletion-leaves-horizon") {
+                moves_horizon = !is_deletion;
             }
-            let (time, key) = (*time, key.clone());
-            self.history_bytes = self.history_bytes.saturating_sub(*bytes);
-            self.replacements.remove(&(time, key.clone()));
-            let is_deletion = self.values.at(&key, time) == Some((time, &Write(None)));
-            let mut older =
-                time.previous().and_then(|before| self.values.at(&key, before)).map(|(older, _)| older);
-            if mutated("versions/deleted-value-returns") {
-                older = older.filter(|_| !is_deletion);
-            }
-            if let Some(older) = older {
-                self.values.remove(&key, older);
-            }
-            if is_deletion {
-                self.values.remove(&key, time);
-                if mutated("versions/deletion-leaves-horizon") {
-                    continue;
-                }
-            }
-            if !mutated("versions/horizon-stays") {
+            if moves_horizon {
                 self.horizon = self.horizon.max(time);
             }
         }
@@ -108,7 +99,16 @@ impl Versions {
         Self { values, replacements, history_bytes, horizon: self.horizon }
     }
 
+    pub(super) fn key_count(&self) -> usize {
+        self.values.key_count()
+    }
+
+    pub(super) const fn history_bytes(&self) -> u64 {
+        self.history_bytes
+    }
+
+    #[cfg(test)]
     pub(super) fn count(&self) -> usize {
-        self.values.len()
+        self.values.version_count()
     }
 }

@@ -292,6 +292,23 @@ fn a_transaction_reads_its_own_writes_and_an_error_writes_nothing() {
 }
 
 #[test]
+fn a_key_that_is_read_again_has_its_own_value_in_whatever_order_keys_are_used() {
+    let seen = world(Ground::Raft).on(1, |app| async move {
+        app.table.transact(async |t| (0..9_u8).try_for_each(|key| t.put([key], key))).await?;
+        let work = app.table.transact(async |t| {
+            t.put([4], 40_u8)?;
+            let mut seen = Vec::new();
+            for key in [7, 2, 9, 8, 0, 2, 4, 9, 7, 0, 8] {
+                seen.extend(t.get::<u8>([key]).await?);
+            }
+            Ok::<_, Error>(seen)
+        });
+        work.await
+    });
+    assert_eq!(seen, Ok(vec![7, 2, 8, 0, 2, 40, 7, 0, 8]));
+}
+
+#[test]
 fn a_transaction_over_a_limit_writes_nothing_even_if_its_closure_goes_on() {
     type Excess = fn(&mut Transaction) -> Result<(), Error>;
     let excesses: [Excess; 3] = [

@@ -45,11 +45,6 @@ impl HybridTime {
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
-
-    /// The latest time before this one.
-    pub(crate) fn previous(self) -> Option<Self> {
-        self.0.checked_sub(1).map(Self)
-    }
 }
 
 impl fmt::Display for HybridTime {
