@@ -230,6 +230,7 @@ async fn main() -> Result<()> {
     let write = |keys: &[String]| Work::Write(values[there].clone(), keys.to_vec());
     let count = |keys: &[String]| Work::Count(tables[here].clone(), keys.to_vec());
     let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
+    // These use six partitions at most. With eight awake, the table's hosts would count as busy and sync less than those of the writes.
     let mut singles = [
         ("a write to one partition", write(&plain_keys[..1])),
         ("an addition in a group without partitions", Work::Add(counters[0].clone())),
@@ -237,8 +238,8 @@ async fn main() -> Result<()> {
         ("... and reads the key first", count(&keys[1..2])),
         ("two writes in a row, to two partitions", write(&plain_keys[2..4])),
         ("a transaction that writes in two partitions", put(&keys[2..4])),
-        ("... and reads both keys first", count(&keys[4..6])),
-        ("... or collects old versions", collecting(&tablets[here], &keys[6..], is_short).await?),
+        ("... and reads both keys first", count(&keys[2..4])),
+        ("... or collects old versions", collecting(&tablets[here], &keys[4..6], is_short).await?),
     ]
     .map(|(kind, work)| (kind, Series::of([work])));
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
