@@ -239,7 +239,10 @@ async fn main() -> Result<()> {
         ("two writes in a row, to two partitions", write(&plain_keys[2..4])),
         ("a transaction that writes in two partitions", put(&keys[2..4])),
         ("... and reads both keys first", count(&keys[2..4])),
-        ("... or collects old versions", collecting(&tablets[here], &keys[4..6], is_short).await?),
+        (
+            "a transaction that writes in two partitions whose old versions expire",
+            collecting(&tablets[here], &keys[4..6], is_short).await?,
+        ),
     ]
     .map(|(kind, work)| (kind, Series::of([work])));
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));

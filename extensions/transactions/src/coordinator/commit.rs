@@ -98,7 +98,7 @@ impl Coordinator {
         let vote = |(_, accesses)| self.prepare(attempt, after, accesses, deadline);
         match others.len() {
             0 => Ok(after),
-            // Joining allocates, which is worth sparing the most common case.
+            // The most common case does without the allocations of `join_all`.
             1 => Ok(after.max(vote(others.remove(0)).await?)),
             _ => {
                 let votes = join_all(others.into_iter().map(vote)).await;

@@ -29,6 +29,7 @@ use crate::time::{sleep_until, within};
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
 
+/// One list for each partition, sorted by group.
 type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
 pub(crate) struct Coordinator {
