@@ -44,7 +44,9 @@ use tests::stop;
 use tokio::time::{sleep, timeout};
 
 use self::given_state::{
+    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
     a_state_given_at_the_bootstrap_reaches_new_nodes, a_state_given_to_all_initial_members_reaches_new_nodes,
+    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
     initial_members_keep_the_state_they_bootstrapped_with,
     initial_members_with_different_states_do_not_bootstrap,
 };
@@ -73,6 +75,8 @@ tests::on_every_engine! { on_engine:
     what_needs_a_later_version_ends_where_no_cluster_is,
     a_state_given_to_all_initial_members_reaches_new_nodes,
     a_state_given_at_the_bootstrap_reaches_new_nodes,
+    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
+    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
     initial_members_keep_the_state_they_bootstrapped_with,
     a_command_that_others_cannot_read_stops_no_node,
     another_command_waits_until_all_know_it_and_the_old_ones_go_on,

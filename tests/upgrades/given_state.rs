@@ -1,30 +1,59 @@
 //! A cluster that begins with a state: each initial member was given it, as with a backup.
 
-use std::thread;
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use futures::future::{join, join_all};
 use quorate::{
-    ApplyContext, Engine, FileLog, Index, LocalNetwork, StateMachine, Timing, snapshot_with_serde,
+    ApplyContext, Engine, FileLog, Index, LocalNetwork, Node, NodeId, StateMachine, Timing,
+    snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use tests::nodes::local_node;
 use tests::stop;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::{BRISK, Members, SHORT_SEGMENTS, add, first};
 
-/// Jobs whose snapshots take a while once there are several.
+/// Jobs whose snapshots take as long as the test wants.
 #[derive(Clone, Serialize, Deserialize)]
 struct Slow {
-    #[serde(serialize_with = "slowly")]
     jobs: Vec<String>,
+    #[serde(serialize_with = "pass", skip_deserializing)]
+    gate: Arc<Gate>,
 }
 
-fn slowly<S: Serializer>(jobs: &[String], into: S) -> Result<S::Ok, S::Error> {
-    if jobs.len() > 1 {
-        thread::sleep(Duration::from_secs(1));
+/// How many more snapshots may be written; any number if `None`.
+#[derive(Default)]
+struct Gate(Mutex<Option<u32>>, Condvar);
+
+fn pass<S: Serializer>(gate: &Arc<Gate>, into: S) -> Result<S::Ok, S::Error> {
+    let mut left = gate.1.wait_while(gate.0.lock().unwrap(), |left| *left == Some(0)).unwrap();
+    *left = left.map(|left| left - 1);
+    into.serialize_unit()
+}
+
+impl Gate {
+    fn set(&self, left: Option<u32>) {
+        *self.0.lock().unwrap() = left;
+        self.1.notify_all();
     }
-    jobs.serialize(into)
+}
+
+impl Slow {
+    fn of(jobs: &[&str]) -> Self {
+        Self { jobs: owned(jobs), gate: Arc::default() }
+    }
+}
+
+/// Starts three initial members that write their given state down, and then no snapshot until their gates are opened.
+fn start_gated(given: &[&str], start: impl Fn(u64, Slow) -> Node<Slow>) -> ([Node<Slow>; 3], [Arc<Gate>; 3]) {
+    let machines = [1, 2, 3].map(|id| (id, Slow::of(given)));
+    let gates = machines.each_ref().map(|(_, slow)| slow.gate.clone());
+    let nodes = machines.map(|(id, slow)| start(id, slow));
+    // The runtime has one thread, so no node has run yet.
+    gates.iter().for_each(|gate| gate.set(Some(1)));
+    (nodes, gates)
 }
 
 impl StateMachine for Slow {
@@ -43,22 +72,72 @@ fn owned(jobs: &[&str]) -> Vec<String> {
     jobs.iter().map(|job| (*job).to_owned()).collect()
 }
 
+async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
+    let mut status = node.watch();
+    status.wait_for(|status| status.membership.store(node.id()).is_some()).await.unwrap();
+}
+
 /// Where several found a cluster with one state, it is on all members; also on one that joins while the first snapshot is being written.
 pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
     }
     let network = LocalNetwork::new();
-    let start = |id: u64, jobs: &[&str]| {
-        let slow = Slow { jobs: owned(jobs) };
-        local_node(&network, "restored", id, &[1, 2, 3], slow).engine::<E>().start().unwrap()
-    };
-    let initial_members = [1, 2, 3].map(|id| start(id, &["a", "b"]));
+    let start =
+        |id, slow| local_node(&network, "restored", id, &[1, 2, 3], slow).engine::<E>().start().unwrap();
+    let (initial_members, gates) = start_gated(&["a", "b"], start);
     assert_eq!(initial_members[0].propose("c".to_owned()).await, Ok(3));
-    let joined = start(4, &[]);
+    let joined = start(4, Slow::of(&[]));
     initial_members[1].add_learner(4, "").await.unwrap();
+    sleep(Duration::from_millis(500)).await; // time to send it the log
+    gates.iter().for_each(|gate| gate.set(None));
     assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("abc"));
     stop(initial_members.into_iter().chain([joined])).await;
+}
+
+/// The members stop while they write their first snapshots, so their logs still begin with entry 1, and know of many commits after those.
+pub(crate) async fn a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot<E: Engine>() {
+    if !E::CAPABILITIES.membership_change {
+        return;
+    }
+    let members = Members::new();
+    let start = |id, slow| members.start::<_, E>(id, slow).unwrap();
+    let (nodes, gates) = start_gated(&["given"], start);
+    for _ in 0..200 {
+        let _unknown_after_an_election = nodes[0].propose(String::new()).await;
+    }
+    nodes.iter().for_each(|node| node.fail("the test stops it".to_owned()));
+    tests::wait_while(|| nodes.iter().any(|node| node.status().stopped.is_none())).await;
+    gates.iter().for_each(|gate| gate.set(None));
+    stop(nodes).await;
+
+    let nodes = [1, 2, 3].map(|id| start(id, Slow::of(&[])));
+    let joined = local_node(&members.network, "jobs", 4, &[1, 2, 3], Slow::of(&[])).engine::<E>();
+    let joined = joined.start().unwrap();
+    while nodes[0].add_learner(4, "").await.is_err() {}
+    assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("given"));
+    stop(nodes.into_iter().chain([joined])).await;
+}
+
+/// It has the state, so it needs only the log. A snapshot would leave the outcome of its commands unknown.
+pub(crate) async fn an_initial_member_that_lags_at_the_first_entry_gets_its_answers<E: Engine>() {
+    // With a leader the first entry is that of its election, before any command.
+    if E::CAPABILITIES.leader {
+        return;
+    }
+    let (members, long) = (Members::new(), Duration::from_secs(10));
+    let patient = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..BRISK };
+    let given = || first::Jobs { waiting: owned(&["a"]) };
+    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, given(), patient).unwrap());
+    join_all(nodes.iter().map(until_bootstrapped)).await;
+    members.network.isolate(NodeId(3));
+    let meanwhile = async {
+        assert_eq!(nodes[0].propose(add("b")).await, Ok(2));
+        tests::wait_while(|| nodes[..2].iter().any(|node| node.status().snapshot == Index::ZERO)).await;
+        members.network.heal();
+    };
+    assert_eq!(join(nodes[2].propose(add("c")), meanwhile).await.0, Ok(3));
+    stop(nodes).await;
 }
 
 /// An operator has restored a backup on one of three initial members: reads would differ for ever.

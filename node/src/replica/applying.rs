@@ -130,7 +130,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Has the log trimmed behind a new snapshot of this node, as far as other members allow. Without a new one: behind the last, once they
     /// need less.
     #[cold]
-    pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
+    pub(crate) fn trim_log(&mut self, mut new: Option<SnapshotMark>) {
+        if self.apply.queue.lacks_first_snapshot() {
+            let delay = self.cx.options.timing.election_timeout_min;
+            new = self.apply.retention.hold_first(self.cx.now, new, delay);
+            if new.is_none() {
+                return;
+            }
+        }
         if new.is_some() && !self.cx.surplus.is_idle() {
             self.send_to_surplus(); // or a follower would need the snapshot for the entries that wait
         }

@@ -7,6 +7,7 @@ use consensus_api::{
 
 use crate::options::Options;
 use crate::replica::apply::Apply;
+use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
 use crate::replica::members::Members;
@@ -90,8 +91,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         notes.into_iter().for_each(|note| replica.note(note));
         if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
             // The snapshot was complete, but the node stopped before the log recorded it.
-            replica.step(Event::SnapshotReceived { from: node, mark });
+            replica.step(Event::SnapshotReceived { from: node, mark: mark.clone() });
             replica.out.apply.clear(); // the state machine holds it already
+            // An engine ignores that if it knows of later commits. But the first snapshot may hold a state that no entry does.
+            if marked == Index::ZERO && mark.index <= replica.cx.standing.commit {
+                replica.step(Event::SnapshotTaken { mark, keep_from: SECOND_ENTRY });
+            }
         }
         replica.step(Event::Applied(restored));
         replica.continue_bootstrap();

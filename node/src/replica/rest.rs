@@ -65,6 +65,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.requests.is_idle()
             && self.has_applied_all()
             && self.stopped.is_none()
+            && !self.apply.holds_first_snapshot()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
             && self.cx.surplus.is_idle()

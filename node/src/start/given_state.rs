@@ -4,7 +4,7 @@
 //! first entry. New members are sent it, and the initial member itself continues with it, whatever it is given at its next start.
 //!
 //! If several members bootstrap a cluster, each has the state that it was given, and they compare a [`summary`] before anything is decided.
-//! Each takes a snapshot as soon as there is an entry, and keeps no log behind it.
+//! Each takes a snapshot as soon as there is an entry, and an election timeout later that replaces the first entry.
 
 use std::io::{self, Write};
 

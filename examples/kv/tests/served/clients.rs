@@ -12,12 +12,6 @@ use crate::processes::{Cluster, MEMBERS, command, wait_for};
 #[test]
 fn the_commands_of_one_connection_take_effect_in_their_order() {
     let cluster = Cluster::start();
-    // The first snapshot follows the first entry and replaces the whole log, so a member that lags then cannot tell what became of its
-    // commands. On Paxos no election writes that entry.
-    wait_for("the first entry", || cluster.ask::<String>(1, &["SET", "first", "entry"]).ok());
-    for id in MEMBERS {
-        wait_for("each to have it", || cluster.ask::<String>(id, &["GET", "first"]).ok());
-    }
     scope(|threads| {
         for id in MEMBERS {
             let mut connection = cluster.connect(id).expect("all members serve");

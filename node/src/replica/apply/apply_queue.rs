@@ -38,22 +38,24 @@ pub(crate) struct ApplyQueue {
     wanted: bool,
     /// The room of its entries is needed.
     compaction: Compaction,
-    tail_behind_snapshot: LogTail,
+    first_snapshot: FirstSnapshot,
     /// How far back the log is kept behind a snapshot: usually, and for members that lag.
     near: LogOffsets,
     far: LogOffsets,
     bytes_total: u64,
 }
 
-/// What is kept of the log that a snapshot covers.
+/// The state that a cluster began with is in no entry, so a member that got only the log would lack it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum LogTail {
-    /// Some entries, for members that are a little behind.
-    Kept,
-    /// The state holds data that neither an entry nor a snapshot does. A member that got only the log would lack it. So the snapshot is
-    /// taken at once; if it fails, the next one follows the policy.
-    Dropped { at_once: bool },
+enum FirstSnapshot {
+    /// It has replaced the first entry, or the cluster began without a state.
+    Unneeded,
+    /// It is taken at once; if that fails, the next one follows the policy.
+    Missing { at_once: bool },
 }
+
+/// Behind the first snapshot the log keeps nothing before this. A member without a log is then sent the snapshot.
+pub(crate) const SECOND_ENTRY: Index = Index(2);
 
 /// When the log is compacted, and how far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,24 +73,18 @@ pub(crate) struct PackedQueue {
     bytes_since: u64,
     entries_since: u64,
     bytes_total: u64,
-    tail_behind_snapshot: LogTail,
+    first_snapshot: FirstSnapshot,
     points: [Box<[(Index, u64)]>; 2],
 }
 
 impl PackedQueue {
     pub(crate) fn unpack(self, options: &Options) -> ApplyQueue {
-        let Self {
-            applied,
-            bytes_since,
-            entries_since,
-            bytes_total,
-            tail_behind_snapshot,
-            points: [near, far],
-        } = self;
+        let Self { applied, bytes_since, entries_since, bytes_total, first_snapshot, points: [near, far] } =
+            self;
         let mut queue = ApplyQueue {
             bytes_since,
             entries_since,
-            tail_behind_snapshot,
+            first_snapshot,
             bytes_total,
             ..ApplyQueue::new(options, applied)
         };
@@ -124,7 +120,7 @@ impl ApplyQueue {
             snapshotting: false,
             wanted: false,
             compaction: Compaction::ByPolicy,
-            tail_behind_snapshot: LogTail::Kept,
+            first_snapshot: FirstSnapshot::Unneeded,
             near: LogOffsets::new(apart, keep_bytes.saturating_add(snapshot_every_bytes)),
             far: LogOffsets::new(far_apart, keep_bytes_max.saturating_add(snapshot_every_bytes)),
             bytes_total: 0,
@@ -141,11 +137,9 @@ impl ApplyQueue {
     }
 
     pub(crate) fn pack(self) -> PackedQueue {
-        let Self {
-            applied, bytes_since, entries_since, bytes_total, tail_behind_snapshot, near, far, ..
-        } = self;
+        let Self { applied, bytes_since, entries_since, bytes_total, first_snapshot, near, far, .. } = self;
         let points = [near, far].map(|offsets| offsets.points.iter().copied().collect());
-        PackedQueue { applied, bytes_since, entries_since, bytes_total, tail_behind_snapshot, points }
+        PackedQueue { applied, bytes_since, entries_since, bytes_total, first_snapshot, points }
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -236,7 +230,7 @@ impl ApplyQueue {
 
     /// A snapshot replaces everything up to `index`.
     pub(crate) fn skip_to(&mut self, index: Index) {
-        self.tail_behind_snapshot = LogTail::Kept;
+        self.first_snapshot = FirstSnapshot::Unneeded;
         self.next = index.next();
         self.restoring = Some(index).filter(|upto| *upto > self.applied);
         self.loaded.clear();
@@ -249,8 +243,8 @@ impl ApplyQueue {
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
         let says_policy =
             snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
-        let is_urgent = self.tail_behind_snapshot == LogTail::Dropped { at_once: true };
-        let is_needed = is_urgent && self.takes_snapshots() && self.next > Index(1);
+        let is_urgent = self.first_snapshot == FirstSnapshot::Missing { at_once: true };
+        let is_needed = is_urgent && self.takes_snapshots() && self.next >= SECOND_ENTRY;
         !self.snapshotting
             && (self.wanted || says_policy || is_needed || self.compaction == Compaction::Wanted)
     }
@@ -265,14 +259,14 @@ impl ApplyQueue {
         self.policy.snapshot_every_bytes > 0
     }
 
-    /// Whether the state holds data that neither an entry nor a snapshot does.
+    /// Whether the log still begins with its first entry, though the state holds data that no entry does.
     pub(crate) fn lacks_first_snapshot(&self) -> bool {
-        self.tail_behind_snapshot != LogTail::Kept && self.takes_snapshots()
+        self.first_snapshot != FirstSnapshot::Unneeded && self.takes_snapshots()
     }
 
-    /// The state machine began with a given state, not an empty one. The first snapshot is taken at once, and replaces the whole log.
+    /// The state machine began with a given state, not an empty one. The first snapshot is taken at once.
     pub(crate) const fn begins_with_a_state(&mut self) {
-        self.tail_behind_snapshot = LogTail::Dropped { at_once: true };
+        self.first_snapshot = FirstSnapshot::Missing { at_once: true };
     }
 
     /// Whether a snapshot is due. It then counts as being taken.
@@ -282,7 +276,7 @@ impl ApplyQueue {
             self.snapshotting = true;
             self.compaction =
                 if self.compaction == Compaction::Wanted { Compaction::Begun } else { Compaction::ByPolicy };
-            if let LogTail::Dropped { at_once } = &mut self.tail_behind_snapshot {
+            if let FirstSnapshot::Missing { at_once } = &mut self.first_snapshot {
                 *at_once = false;
             }
             self.bytes_since = 0;
@@ -299,9 +293,14 @@ impl ApplyQueue {
     /// The first entry to keep behind a snapshot that covers the log up to `index`, when other members need the log from
     /// `needed` on. No later snapshot covers less.
     pub(crate) fn keep_from(&mut self, index: Index, needed: Index) -> Index {
-        if std::mem::replace(&mut self.tail_behind_snapshot, LogTail::Kept) != LogTail::Kept {
-            return index.next();
+        let tail = self.tail_from(index, needed);
+        match std::mem::replace(&mut self.first_snapshot, FirstSnapshot::Unneeded) {
+            FirstSnapshot::Unneeded => tail,
+            FirstSnapshot::Missing { .. } => tail.max(SECOND_ENTRY),
         }
+    }
+
+    fn tail_from(&mut self, index: Index, needed: Index) -> Index {
         let CompactionPolicy { keep_bytes, keep_bytes_max, .. } = self.policy;
         let usual = if self.compaction == Compaction::Begun {
             index.next()

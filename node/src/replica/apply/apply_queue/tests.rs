@@ -120,7 +120,11 @@ fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_i
     queue.snapshot_ended();
     queue.hand_over(60, DURABLE);
     assert!(!queue.snapshot_due() && queue.lacks_first_snapshot());
-    assert_eq!(queue.keep_from(Index(2), NOWHERE), Index(3), "nothing is left of the log");
+    assert_eq!(
+        queue.keep_from(Index(2), NOWHERE),
+        Index(2),
+        "the first entry goes, and the usual tail stays"
+    );
     assert!(!queue.lacks_first_snapshot());
     queue.begins_with_a_state();
     queue.skip_to(Index(90));
