@@ -207,7 +207,7 @@ async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
     let map = operator.current_map().await.unwrap();
     assert_eq!(map.hosts().collect::<Vec<_>>(), [2, 3, 4, 5].map(NodeId));
     assert!(map.groups().any(|(_, placement)| placement.hosts().contains(&NodeId(5))), "{map}");
-    for (host, ..) in hosts.values() {
-        host.shutdown().await;
-    }
+    // The last hosts have no quorum. With a request of the steward under way, one would wait for half of the long deadline.
+    let ended = futures::future::join_all(hosts.values().map(|(host, ..)| host.shutdown()));
+    let _ = tokio::time::timeout(Duration::from_secs(5), ended).await;
 }
