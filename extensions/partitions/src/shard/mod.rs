@@ -97,8 +97,9 @@ impl<S: Partition> StateMachine for Shard<S> {
         snapshot::proofread::<S>(version, from)
     }
 
+    /// The half of a split is written and restored in one go, whatever its size.
     fn may_block(&self) -> bool {
-        self.state.may_block()
+        self.outgoing.is_some() || self.incoming.is_some() || self.state.may_block()
     }
 
     fn machine_version(&self) -> u32 {

@@ -161,3 +161,16 @@ fn damaged_bytes_are_refused_or_applied_and_never_panic() {
     let whole = snapshot(&sealed());
     assert!((0..whole.len()).all(|len| empty().restore(&mut &whole[..len]).is_err()));
 }
+
+#[test]
+fn both_groups_leave_the_task_of_their_node_while_they_hold_a_half() {
+    let (mut old, mut heir) = (sealed(), empty());
+    assert_eq!((old.may_block(), heir.may_block()), (true, false));
+    let (version, bytes) = old.sealed_for(HEIR).unwrap().unwrap();
+    let parcel = Parcel::of(upper(), version, &bytes);
+    step(&mut heir, &Step::Take { parcel: parcel.clone(), offset: 0, bytes: Bytes::new() });
+    assert!(heir.may_block());
+    assert_eq!(step(&mut heir, &Step::Take { parcel, offset: 0, bytes }), Progress::Done);
+    step(&mut old, &Step::Release(HEIR));
+    assert_eq!((old.may_block(), heir.may_block()), (false, false));
+}
