@@ -25,11 +25,14 @@ use crate::protocol::{
 };
 use crate::small_bytes::SmallBytes;
 use crate::time::{HybridClock, HybridTime};
+use crate::transaction::TRANSACTION_BYTES_MAX;
 
 /// Each key of a command pays for collecting so many old records: more than it leaves behind.
 const COLLECTED_PER_KEY: usize = 4;
 /// The records that [`Step::Collect`] removes at once.
 const COLLECTED_MAX: usize = 1024;
+/// While a limit in bytes is exceeded, a command removes so many records more. However small they are, that is more than it can add.
+const EXCESS_COLLECTED_MAX: usize = TRANSACTION_BYTES_MAX / 128;
 /// A tablet with more keys leaves its node's task: a split visits them all, and would hold up heartbeats.
 const INLINE_KEYS_MAX: usize = 1 << 16;
 /// Likewise for its history, which a split gets through faster. The default `history_bytes_max` stays below this.
@@ -68,6 +71,9 @@ impl Tablet {
     /// Whether what was read is still the newest, and no lock is in the way.
     fn validate(&self, attempt: &Attempt, accesses: &[Access]) -> Result<(), Reply> {
         for access in accesses {
+            if access.read.is_none() && mutated("tablet/blind-write-ignores-locks") {
+                continue;
+            }
             if let Some(held) = self.locks.obstacle(attempt, access) {
                 return Err(Reply::Conflict(Some(held)));
             }

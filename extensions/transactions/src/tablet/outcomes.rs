@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Commit, Keys, Limits, Unsettled, Verdict};
+use crate::tablet::EXCESS_COLLECTED_MAX;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
@@ -105,11 +106,12 @@ impl Outcomes {
         self.oldest().map(|(_, at_ms, _)| at_ms)
     }
 
-    /// Forgets up to `count` records that are old enough, or for which there is no room.
+    /// Forgets up to `count` records that are old enough, and more for which there is no room.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
-        for _ in 0..count {
+        for removed in 0..count + EXCESS_COLLECTED_MAX {
             let Some((born, at_ms, is_settled)) = self.oldest() else { return };
-            if now_ms.saturating_sub(at_ms) < limits.outcome_ms && self.bytes <= limits.outcome_bytes_max {
+            let is_due = removed < count && now_ms.saturating_sub(at_ms) >= limits.outcome_ms;
+            if !is_due && self.bytes <= limits.outcome_bytes_max {
                 return;
             }
             if !mutated("outcomes/floor-stays") {

@@ -7,6 +7,7 @@ use quorate_partitions::Partition;
 use testkit::Random;
 
 use super::Tablet;
+use crate::TRANSACTION_BYTES_MAX;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
     Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
@@ -284,6 +285,25 @@ fn an_outcome_that_makes_room_for_others_takes_its_name_along() {
         log.commit(&first, &[put("a", "first")], &[]),
         Reply::Decided(Verdict::Forgotten { .. })
     ));
+}
+
+#[test]
+fn large_values_and_answers_after_many_small_ones_stay_within_the_limits() {
+    let (mut log, limit) = (Log::new(), 1 << 20);
+    (log.limits.history_bytes_max, log.limits.outcome_bytes_max) = (limit, limit);
+    for _ in 0..8_000 {
+        log.now += 1;
+        log.write(&[put("a", "small")]);
+    }
+    let large = "x".repeat(TRANSACTION_BYTES_MAX / 2 - 8);
+    for _ in 0..20 {
+        log.now += 1;
+        let (attempt, after, accesses) = (log.attempt("a"), at(log.now), vec![put("a", &large)]);
+        let (prepared, answer) = (Keys::new(), bytes(&large));
+        committed(log.step(Step::Commit { attempt, after, accesses, prepared, answer }));
+    }
+    let held = log.tablet.into_bytes().unwrap().len();
+    assert!(held < 2 * limit as usize + 2 * TRANSACTION_BYTES_MAX, "{held}");
 }
 
 #[test]

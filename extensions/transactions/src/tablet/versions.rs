@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
 use crate::small_bytes::SmallBytes;
+use crate::tablet::EXCESS_COLLECTED_MAX;
 use crate::tablet::tail_map::TailMap;
 use crate::tablet::version_map::VersionMap;
 use crate::time::HybridTime;
@@ -65,11 +66,11 @@ impl Versions {
         self.replacements.first().map(|(_, replacement)| replacement.at_ms)
     }
 
-    /// Removes up to `count` versions that were replaced long enough ago, or for which there is no room.
+    /// Removes up to `count` versions that were replaced long enough ago, and more for which there is no room.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
-        for _ in 0..count {
+        for removed in 0..count + EXCESS_COLLECTED_MAX {
             let is_kept = |at_ms| {
-                now_ms.saturating_sub(at_ms) < limits.history_ms
+                (removed >= count || now_ms.saturating_sub(at_ms) < limits.history_ms)
                     && self.history_bytes <= limits.history_bytes_max
             };
             if self.history_since_ms().is_some_and(is_kept) {
