@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// The keys belong to several partitions, as [`map`](crate::Partitions::map) shows by now. **It did not happen.**
+    /// The keys belong to several partitions, or to both halves of a split, as [`map`](crate::Partitions::map) shows by now. **It did not happen.**
     #[error("the keys are no longer together, group them again; it did not happen")]
     Apart,
     /// It cannot be done now, and was tried until the deadline where that makes sense. **It did not happen.**

@@ -12,8 +12,8 @@ use futures::future::join;
 
 use crate::error::Error;
 use crate::exchange::message::Kind;
+use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
-use crate::map::{Map, MapEntry};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::request::{Reply, Request};
@@ -64,12 +64,19 @@ impl<S: Partition> Router<S> {
         if !request.is_within(&partition.span) {
             return Err(Error::Apart);
         }
-        let heir = heir_of(partition, &request);
         let reply = self.ask(map, partition.group, request, bytes, deadline).await?;
-        // The new group of a split serves as soon as it has the half, which the map learns later.
-        let Some(heir) = heir.filter(|_| matches!(reply, Reply::Elsewhere)) else { return Ok(reply) };
+        let split = partition.split.as_ref().filter(|_| matches!(reply, Reply::Elsewhere));
+        let Some((heir, (lower, upper))) = split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
+        else {
+            return Ok(reply);
+        };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
-        Box::pin(self.ask(map, heir, request, bytes, deadline)).await
+        if request.is_within(&upper) {
+            // The new group of a split serves as soon as it has the half, which the map learns later.
+            return Box::pin(self.ask(map, heir, request, bytes, deadline)).await;
+        }
+        // The old group has sealed the half, so no group takes this command any more.
+        if R::IS_COMMAND && !request.is_within(&lower) { Err(Error::Apart) } else { Ok(reply) }
     }
 
     /// Asks the replicas of a group in turn, until one takes the request. `bytes` are those of `request`.
@@ -200,11 +207,4 @@ fn may_be_repeated(error: &Error) -> bool {
         return matches!(error, Error::Unavailable { .. } | Error::OutcomeUnknown { .. });
     }
     matches!(error, Error::Unavailable { .. })
-}
-
-/// The group that a split under way gives all keys of the request to.
-fn heir_of<S: Partition>(partition: &MapEntry, request: &impl Request<S>) -> Option<GroupId> {
-    let split = partition.split.as_ref()?;
-    let (_, upper) = partition.span.cut(&split.at)?;
-    request.is_within(&upper).then_some(split.group)
 }

@@ -147,7 +147,8 @@ impl<S: Partition> Partitions<S> {
         Ok(answers)
     }
 
-    /// Groups items by the partitions of their keys, in the order of each group's first item. After [`Error::Apart`], group them again.
+    /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split under way count as
+    /// two. After [`Error::Apart`], group them again.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if this host does not reach the map in time after its start.
@@ -159,7 +160,9 @@ impl<S: Partition> Partitions<S> {
         let map = self.known_map().await?;
         let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
         for item in items {
-            let position = *positions.entry(map.group_of(key(&item))).or_insert(groups.len());
+            let key = key(&item);
+            let group = map.partition_of(key).map(|partition| partition.group_after_split(key));
+            let position = *positions.entry(group).or_insert(groups.len());
             match groups.get_mut(position) {
                 Some(group) => group.push(item),
                 None => groups.push(vec![item]),

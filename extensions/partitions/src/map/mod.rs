@@ -46,6 +46,14 @@ pub struct MapEntry {
     pub split: Option<Split>,
 }
 
+impl MapEntry {
+    /// The group that holds one of its keys once the split under way, if any, is over. Keys for which that is the same can be in one command
+    /// throughout the split.
+    pub fn group_after_split(&self, key: &[u8]) -> GroupId {
+        self.split.as_ref().filter(|split| key >= split.at.as_ref()).map_or(self.group, |split| split.group)
+    }
+}
+
 /// A split that is under way.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

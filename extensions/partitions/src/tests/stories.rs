@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId, Payload};
 use quorate::{MultiPaxos, Raft};
-use testkit::hosts::{Task, Weather};
+use testkit::hosts::{Hindrance, Task, Weather};
 
 use super::actors::Actor;
 use super::assert_lawful;
@@ -340,6 +340,25 @@ fn partitions_serve_without_the_map_and_stale_queries_without_a_leader() {
     assert_eq!(stale.into_values().collect::<Vec<_>>(), [[16]]);
     let refused = world.on(5, async |actor| actor.read("a".into()).await);
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
+    assert_lawful("Raft", world.finish());
+}
+
+#[test]
+fn keys_on_both_sides_of_a_seal_are_apart_before_the_map_has_two_partitions() {
+    let mut world = World::filled::<Raft>(12, Cast::quiet(3));
+    let leader = until_sealed(&mut world);
+    for host in world.sim.nodes() {
+        world.fates.hindrances.set(host, GroupId::ZERO, Hindrance::Stalled, world.sim.now() + 20 * SECOND);
+    }
+    let parted = world.on(leader, async |actor| actor.write(keys(&["h", "i"])).await);
+    assert_eq!(parted, Err(Error::Apart));
+    world.must(leader, async |actor| {
+        for keys in actor.partitions.group_by_partition(keys(&["h", "i"]), Key::as_ref).await? {
+            actor.write(keys).await?;
+        }
+        Ok(())
+    });
+    assert!(world.map(leader).partition_of(b"i").unwrap().split.is_some());
     assert_lawful("Raft", world.finish());
 }
 
