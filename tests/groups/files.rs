@@ -15,7 +15,7 @@ pub(crate) struct Files {
     pub(crate) disk: SimulatedDisk,
     pub(crate) config: FileLogConfig,
     /// Faults above the disk, which outlast a crash.
-    plan: FaultPlan,
+    pub(crate) plan: FaultPlan,
 }
 
 impl Files {

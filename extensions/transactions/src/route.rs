@@ -8,12 +8,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_partitions::{Error, Partitions, Span};
 
+use crate::mutation::mutated;
 use crate::protocol::{Answer, Command, Query, Reply};
 use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 
-/// Which state may answer a query.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Which state may answer a query; the fresher is the greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Freshness {
     /// That of any replica, however old. It costs no round.
     Any,
@@ -21,7 +22,8 @@ pub(crate) enum Freshness {
 }
 
 pub(crate) trait Route: Send + Sync + 'static {
-    /// By a map that may be out of date; `None` before the first.
+    /// By a map that may be out of date; `None` before the first. The halves of a split count as two from its start on, so two commands
+    /// of one attempt may meet in one tablet.
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// A key of each partition that this host leads.
@@ -58,7 +60,10 @@ impl Router {
 
 impl Route for Router {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        self.partitions.map().group_of(key)
+        if mutated("route/split-ignored") {
+            return self.partitions.map().group_of(key);
+        }
+        self.partitions.map().partition_of(key).map(|partition| partition.group_after_split(key))
     }
 
     fn led(&self) -> Vec<SmallBytes> {

@@ -19,8 +19,8 @@ pub(super) enum Fate {
     /// Its holder has committed at this time.
     Committed(HybridTime),
     Aborted,
-    /// It is no longer there: read the key again.
-    Gone,
+    /// It is no longer there: read the key again, from so fresh a state.
+    Gone(Freshness),
 }
 
 impl Coordinator {
@@ -59,7 +59,7 @@ impl Coordinator {
     /// any replica that has one may tell it.
     pub(super) async fn resolve(&self, held: &HeldKey, deadline: Time) -> Result<Fate, Error> {
         let patience = self.clock.now() + self.config.lock_timeout;
-        let mut looks = 0_u32;
+        let (mut looks, mut freshness) = (0_u32, Freshness::Any);
         loop {
             let mut verdict = self.verdict(&held.holder, Freshness::Any, deadline).await?;
             if mutated("coordinator/undecided-taken-for-aborted") {
@@ -77,11 +77,13 @@ impl Coordinator {
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(Fate::Aborted);
                 }
+                if !mutated("coordinator/lagging-replica-awaited") {
+                    freshness = Freshness::Linearizable;
+                }
             }
             // A coordinator that gives up frees its locks without a word to the home.
-            if self.query(Query::Holds(held.clone()), Freshness::Any, deadline).await? == Answer::Holds(false)
-            {
-                return Ok(Fate::Gone);
+            if self.query(Query::Holds(held.clone()), freshness, deadline).await? == Answer::Holds(false) {
+                return Ok(Fate::Gone(freshness));
             }
             if self.clock.now() >= deadline {
                 return Err(Error::Conflict);

@@ -24,7 +24,7 @@ impl Coordinator {
     pub(crate) async fn newest(
         &self,
         key: &SmallBytes,
-        freshness: Freshness,
+        mut freshness: Freshness,
         deadline: Time,
     ) -> Result<Version, Error> {
         loop {
@@ -35,8 +35,8 @@ impl Coordinator {
             match self.clear(HeldKey { key, holder }, deadline).await? {
                 Fate::Committed(time) => return Ok(Version::written(write, time)),
                 Fate::Aborted => return Ok(version),
-                Fate::Gone if self.clock.now() >= deadline => return Err(Error::Conflict),
-                Fate::Gone => {}
+                Fate::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
+                Fate::Gone(needed) => freshness = freshness.max(needed),
             }
         }
     }
@@ -163,8 +163,11 @@ impl Coordinator {
                         try_join_all(rows.into_iter().map(|row| self.row_at(moment, row, deadline)));
                     for (key, version) in decided.await? {
                         match version {
-                            Some(version) => versions.push((key, version)),
-                            None => keys.push(key),
+                            Ok(version) => versions.push((key, version)),
+                            Err(needed) => {
+                                keys.push(key);
+                                freshness = freshness.max(needed);
+                            }
                         }
                     }
                 }
@@ -190,20 +193,20 @@ impl Coordinator {
         }
     }
 
-    /// The row's version at the moment; `None` if it has to be read again.
+    /// The row's version at the moment, or from how fresh a state it has to be read again.
     async fn row_at(
         &self,
         moment: HybridTime,
         row: Row,
         deadline: Time,
-    ) -> Result<(SmallBytes, Option<Version>), Error> {
+    ) -> Result<(SmallBytes, Result<Version, Freshness>), Error> {
         let Row { key, version, intent } = row;
-        let Some((holder, write)) = intent else { return Ok((key, Some(version))) };
+        let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
         let held = HeldKey { key, holder };
         let version = match self.resolve(&held, deadline).await? {
-            Fate::Committed(time) if time <= moment => Some(Version::written(write, time)),
-            Fate::Committed(_) | Fate::Aborted => Some(version),
-            Fate::Gone => None,
+            Fate::Committed(time) if time <= moment => Ok(Version::written(write, time)),
+            Fate::Committed(_) | Fate::Aborted => Ok(version),
+            Fate::Gone(needed) => Err(needed),
         };
         Ok((held.key, version))
     }

@@ -1,17 +1,20 @@
 //! Tables in the simulator of hosts. The ignored tests try `QUORATE_SEEDS` seeds, from `QUORATE_SEED` on.
 
+mod blind_writes;
 mod bugs;
 mod clients;
 mod clocks;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod history;
+mod lagging;
 mod mischief;
 mod model;
 mod stories;
 #[path = "../../../partitions/src/tests/storm.rs"]
 mod storm;
 mod sweeping;
+mod turnover;
 mod world;
 
 use std::collections::BTreeSet;
@@ -74,12 +77,24 @@ fn all_laws_hold_on_raft_under_faults_splits_and_moves() {
 
 #[test]
 fn all_laws_hold_on_multi_paxos_under_faults_splits_and_moves() {
-    all_laws_hold(Ground::MultiPaxos, 1..2);
+    all_laws_hold(Ground::MultiPaxos, 0..2);
 }
 
 #[test]
 fn all_laws_hold_on_the_model_of_partitions() {
     all_laws_hold_on_the_model(0..12);
+}
+
+#[test]
+fn all_laws_hold_while_both_halves_of_a_split_are_still_one_tablet() {
+    for seed in more_seeds(6) {
+        let mut world = World::new(scenario(Ground::Model, seed));
+        [2, 6, 10].into_iter().for_each(|at| world.model.begin_split(&clients::key(at)));
+        world.start_clients(8);
+        world.storm(30);
+        let commits = world.verdict().unwrap_or_else(|breach| panic!("seed {seed}: {breach:?}"));
+        assert!(commits >= 10, "{commits} commits prove little");
+    }
 }
 
 #[test]

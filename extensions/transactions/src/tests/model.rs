@@ -31,6 +31,8 @@ struct Group {
     is_silent: bool,
     /// How far its log time is ahead of the true time.
     ahead_ms: u64,
+    /// Where routers take it for split already.
+    cut: Option<SmallBytes>,
 }
 
 /// The groups, by the first key of each.
@@ -46,10 +48,16 @@ impl Model {
         let (start, mut groups) = (self.start_of(at), self.0.lock().unwrap());
         if *start != *at {
             let lower = groups.get_mut(&start).unwrap();
-            let upper =
-                Group { tablet: lower.tablet.split_off(at), earlier: lower.earlier.clone(), ..*lower };
+            let (tablet, earlier) = (lower.tablet.split_off(at), lower.earlier.clone());
+            let upper = Group { tablet, earlier, cut: None, ..*lower };
             groups.insert(SmallBytes::copy_from_slice(at), upper);
         }
+    }
+
+    /// Routers learn of a split that does not come.
+    pub(super) fn begin_split(&self, at: &[u8]) {
+        let start = self.start_of(at);
+        self.0.lock().unwrap().get_mut(&start).unwrap().cut = Some(SmallBytes::copy_from_slice(at));
     }
 
     /// The group of the key has no leader until then.
@@ -122,9 +130,12 @@ impl ModelRoute {
 
 impl Route for ModelRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        let map = self.map.lock().unwrap();
+        let start = self.model.start_of(key);
+        let (map, cut) = (self.map.lock().unwrap(), self.model.0.lock().unwrap()[&start].cut.clone());
         map.iter()
-            .rfind(|start| ***start <= *key)
+            .chain(&cut)
+            .filter(|start| ***start <= *key)
+            .max()
             .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
     }
 

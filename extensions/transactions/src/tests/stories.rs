@@ -38,7 +38,7 @@ pub(super) fn all(keys: &[u8], list: &[u32]) -> Lists {
 }
 
 /// The first command of this kind meets with the prank.
-fn once(world: &World, prank: Prank, is_it: fn(&Command) -> bool) {
+pub(super) fn once(world: &World, prank: Prank, is_it: fn(&Command) -> bool) {
     let mut prank = Some(prank);
     world.pranks().script = Some(Box::new(move |command| prank.take_if(|_| is_it(command))));
 }
@@ -51,7 +51,7 @@ fn is_commit(command: &Command) -> bool {
     matches!(command.step, Step::Commit { .. })
 }
 
-fn is_finish(command: &Command) -> bool {
+pub(super) fn is_finish(command: &Command) -> bool {
     matches!(command.chores[..], [Chore::Finish { .. }, ..])
 }
 

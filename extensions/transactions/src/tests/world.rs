@@ -9,6 +9,8 @@ use node::{Choice, Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::FileLogs;
+use storage_file::faulty::FaultPlan;
+use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
 
@@ -94,7 +96,9 @@ pub(super) struct World {
     scenario: Scenario,
     notes: Arc<Mutex<Notes>>,
     pranks: Arc<Mutex<Pranks>>,
-    fates: Fates,
+    pub(super) fates: Fates,
+    /// By host, from 1 on.
+    pub(super) disks: Vec<(SimulatedDisk, FaultPlan)>,
     random: Random,
 }
 
@@ -157,7 +161,13 @@ impl World {
         CUTS.iter().for_each(|cut| model.split(&key(*cut)));
         let fates = Fates::default();
         let shared = (model.clone(), pranks.clone(), notes.clone(), fates.clone());
-        let sim = Simulation::new(setup, Files::new, move |boot| {
+        let mut disks = Vec::new();
+        let files = |seed| {
+            let files = Files::new(seed);
+            disks.push((files.disk.clone(), files.plan.clone()));
+            files
+        };
+        let sim = Simulation::new(setup, files, move |boot| {
             let (model, pranks, notes, fates) = shared.clone();
             async move {
                 let process = boot.process.clone();
@@ -176,7 +186,7 @@ impl World {
             }
         });
         let mut world =
-            Self { sim, model, scenario, notes, pranks, fates, random: Random::new(scenario.seed) };
+            Self { sim, model, scenario, notes, pranks, fates, disks, random: Random::new(scenario.seed) };
         for host in 1..=HOSTS {
             world.on(host, |app| async move {
                 if let Some(partitions) = app.partitions {

@@ -1,0 +1,50 @@
+//! Transactions that write keys without reading them: only locks and clocks put these in order. Each writes its number to one key of every
+//! partition, so all three hold the same at every moment.
+
+use std::sync::{Arc, Mutex};
+
+use testkit::Random;
+
+use super::clients::key;
+use super::stories::SPREAD;
+use super::world::{Ground, HOSTS, Scenario, World};
+use crate::{HybridTime, Table};
+
+/// Returns a moment that is not before its commit, if it has committed.
+async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
+    let mut keys = SPREAD.map(key);
+    keys.rotate_left(number as usize % SPREAD.len());
+    table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, number))).await.ok()?;
+    Some(table.now())
+}
+
+/// Returns how many views it has checked.
+fn overwrite_under_pranks(seed: u64) -> usize {
+    let scenario = Scenario::new(Ground::Model, seed);
+    let (mut world, mut random) = (World::new(scenario), Random::new(seed));
+    (world.pranks().one_in, world.pranks().deaths_one_in) = (16, 12);
+    let views = Arc::new(Mutex::new(Vec::new()));
+    for number in 0..150 {
+        let views = views.clone();
+        world.sim.spawn(random.between(1, HOSTS), async move |app, _| {
+            let committed = overwrite(app.table.clone(), number).await?;
+            let past = app.table.read_at(committed, SPREAD.map(key)).await;
+            let present = app.table.read(SPREAD.map(key)).await;
+            views.lock().unwrap().extend(past.into_iter().chain(present));
+            Some(())
+        });
+        world.sim.run_for(scenario.beat() * random.below(1000) as u32 / 1000);
+    }
+    let views = views.lock().unwrap();
+    for view in views.iter() {
+        let [first, others @ ..] = SPREAD.map(|it| view.get::<u64>(key(it)).unwrap());
+        assert!(first.is_some() && others == [first; 2], "seed {seed}: {first:?}, {others:?}");
+    }
+    views.len()
+}
+
+#[test]
+pub(super) fn blind_writes_have_one_order_in_all_partitions() {
+    let views: usize = (0..8).map(overwrite_under_pranks).sum();
+    assert!(views > 400, "{views} views prove little");
+}

@@ -1,0 +1,45 @@
+//! Transactions beside a map or a replica that has stopped following.
+
+use consensus_api::GroupId;
+use testkit::hosts::{Hindrance, Simulation};
+
+use super::clients::key;
+use super::mischief::Prank;
+use super::stories::{SECOND, all, append, is_finish, once, world};
+use super::world::{App, Ground};
+
+#[test]
+pub(super) fn transactions_over_both_halves_go_on_while_the_map_cannot_record_a_split() {
+    let mut world = world(Ground::Raft);
+    let map_of = |sim: &Simulation<App>, host: u64| sim.app(host).unwrap().partitions.unwrap().map();
+    // The split is begun, and then its new group is founded.
+    let founded = map_of(&world.sim, 1).epoch() + 2;
+    world.sim.spawn(1, async |app, _| app.partitions?.split(&key(2)[..]).await.ok());
+    assert!(world.sim.run_until(10 * SECOND, |sim| (1..=4).all(|host| map_of(sim, host).epoch() >= founded)));
+    for host in world.sim.nodes() {
+        world.fates.hindrances.set(host, GroupId::ZERO, Hindrance::Stalled, world.sim.now() + 60 * SECOND);
+    }
+    world.sim.run_for(2 * SECOND);
+    append(&mut world, 1, 1, &[0, 2]).unwrap();
+    append(&mut world, 2, 2, &[4, 2, 0]).unwrap();
+    assert_eq!(world.read(3, [0, 2]), Ok(all(&[0, 2], &[1, 2])));
+    assert!(map_of(&world.sim, 1).partition_of(&key(2)).unwrap().split.is_some());
+}
+
+#[test]
+pub(super) fn a_lock_that_only_a_lagging_replica_still_has_stops_no_transaction() {
+    let mut world = world(Ground::Raft);
+    let map = world.sim.app(1).unwrap().partitions.unwrap().map();
+    let group = map.group_of(&key(4)).unwrap();
+    let leads = |app: App| app.partitions.unwrap().led().iter().any(|span| span.contains(&key(4)));
+    let hosts = map.placement(group).unwrap().hosts();
+    let leader = *hosts.iter().find(|host| leads(world.sim.app(**host).unwrap())).unwrap();
+    let follower = *hosts.iter().find(|host| **host != leader).unwrap();
+    once(&world, Prank::Delay, is_finish);
+    append(&mut world, 1, 1, &[0, 4]).unwrap();
+    world.sim.run_for(SECOND / 4);
+    world.sim.sever(leader, follower);
+    // The sweepers finish the commit, and its home forgets it.
+    world.sim.run_for(15 * SECOND);
+    assert_eq!(append(&mut world, follower.0, 2, &[4]), Ok(all(&[4], &[1])));
+}

@@ -1,0 +1,71 @@
+//! The power fails at each operation by which the shared log begins a segment, copies the entries of an idle partition forward, and frees
+//! the oldest segment. One seed is one run, so each failure strikes a repetition of the same moment.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use storage_file::faulty::Operation;
+
+use super::stories::SECOND;
+use super::world::{Ground, Scenario, World};
+
+const STEP: Duration = Duration::from_millis(1);
+/// Beyond the keys of the clients, in a partition of its own.
+const IDLE_KEY: &str = "z";
+/// The hosts of that partition: the one whose power fails, the other one that has the key, and one that has missed it.
+const HOST: u64 = 3;
+const PEER: u64 = 1;
+const ABSENT: u64 = 4;
+
+/// The log of the idle partition is that one write: a longer one would be replaced by a snapshot, and not copied.
+fn busy_world() -> World {
+    let mut world = World::new(Scenario::new(Ground::Raft, 0));
+    world.on(HOST, async |app| app.partitions.unwrap().split(IDLE_KEY).await).unwrap();
+    world.sim.crash(ABSENT);
+    world.start_clients(u64::MAX);
+    world.sim.run_for(6 * SECOND);
+    world.on(HOST, async |app| app.table.transact(async |t| t.put(IDLE_KEY, 7_u8)).await).unwrap();
+    world
+}
+
+/// After how many steps the turnover comes, and its operations. The log reads a segment to copy from it, right after it has begun a new one.
+fn find_turnover() -> Option<(usize, u64)> {
+    let mut world = busy_world();
+    let ((disk, plan), (reader, reads)) = (world.disks[HOST as usize - 1].clone(), mpsc::channel());
+    plan.listen(move |operation, _| {
+        if operation == Operation::Read {
+            let _ = reader.send(());
+        }
+    });
+    let oldest = || disk.names("/logs").into_iter().find(|name| name.strip_suffix(".wal").is_some());
+    (0..30_000).find_map(|steps| {
+        let (before, began) = (oldest(), disk.counts().operations);
+        world.sim.run_for(STEP);
+        let is_it = reads.try_iter().count() > 0 && oldest() != before;
+        is_it.then(|| (steps, disk.counts().operations - began))
+    })
+}
+
+#[test]
+#[ignore = "computes for long"]
+fn all_laws_hold_wherever_the_power_fails_in_a_turnover() {
+    let (steps, operations) = find_turnover().expect("copies free the oldest segment");
+    println!("{operations} operations after {steps} steps");
+    // Also at the next write and its sync: what the turnover has left unsynced is lost only then.
+    for operation in 0..operations + 2 {
+        let mut world = busy_world();
+        (0..steps).for_each(|_| world.sim.run_for(STEP));
+        // Or the disk would draw the same losses in each repetition.
+        let folder = world.disks[HOST as usize - 1].0.folder("/logs");
+        (0..operation).for_each(|_| _ = folder.random());
+        world.sim.crash_amid_writes_for(HOST, operation, 100 * STEP);
+        assert!(world.sim.run_until(SECOND, |sim| sim.app(HOST).is_none()));
+        // Only the disk that was struck has the key now.
+        world.sim.crash(PEER);
+        world.sim.start(ABSENT);
+        world.sim.run_for(6 * SECOND);
+        let view = world.on(HOST, async |app| app.table.read([IDLE_KEY]).await);
+        assert_eq!(view.unwrap().get(IDLE_KEY), Ok(Some(7_u8)), "operation {operation}");
+        world.verdict().unwrap_or_else(|breach| panic!("operation {operation}: {breach:?}"));
+    }
+}
