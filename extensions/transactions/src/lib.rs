@@ -62,10 +62,11 @@ mod view;
 pub use config::TableConfig;
 pub use error::Error;
 pub use name::TransactionName;
+pub use protocol::TRANSACTION_BYTES_MAX;
 pub use table::Table;
 pub use tablet::Tablet;
 pub use time::HybridTime;
-pub use transaction::{KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Transaction};
+pub use transaction::{KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, Transaction};
 pub use view::View;
 
 /// Tests the examples of this crate's page in the manual.

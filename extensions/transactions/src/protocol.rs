@@ -7,6 +7,8 @@ use crate::name::{Attempt, TransactionName};
 use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridTime};
 
+/// What the keys of one transaction, the values that it writes and its result may take.
+pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 /// The locks, and the commits, that one [`Leftovers`] lists.
 pub(crate) const LEFTOVERS_MAX: usize = 128;
 

@@ -8,15 +8,13 @@ use smallvec::SmallVec;
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
-use crate::protocol::{Access, Write};
+use crate::protocol::{Access, TRANSACTION_BYTES_MAX, Write};
 use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::view::decode;
 
 /// The keys that one transaction may read or write.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
-/// What the keys of one transaction, the values that it writes and its result may take.
-pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 /// The longest key. Every lock holds a copy of its transaction's first.
 pub const KEY_BYTES_MAX: usize = 1024;
 

@@ -21,11 +21,10 @@ use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
     Access, Answer, Chore, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Row, Step,
-    Verdict,
+    TRANSACTION_BYTES_MAX, Verdict,
 };
 use crate::small_bytes::SmallBytes;
 use crate::time::{HybridClock, HybridTime};
-use crate::transaction::TRANSACTION_BYTES_MAX;
 
 /// Each key of a command pays for collecting so many old records: more than it leaves behind.
 const COLLECTED_PER_KEY: usize = 4;
@@ -71,8 +70,8 @@ impl Tablet {
     /// Whether what was read is still the newest, and no lock is in the way.
     fn validate(&self, attempt: &Attempt, accesses: &[Access]) -> Result<(), Reply> {
         for access in accesses {
-            if access.read.is_none() && mutated("tablet/blind-write-ignores-locks") {
-                continue;
+            if mutated("tablet/blind-write-ignores-locks") {
+                let Some(_) = access.read else { continue };
             }
             if let Some(held) = self.locks.obstacle(attempt, access) {
                 return Err(Reply::Conflict(Some(held)));

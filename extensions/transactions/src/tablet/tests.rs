@@ -7,10 +7,10 @@ use quorate_partitions::Partition;
 use testkit::Random;
 
 use super::Tablet;
-use crate::TRANSACTION_BYTES_MAX;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step, Verdict, Write,
+    Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step,
+    TRANSACTION_BYTES_MAX, Verdict, Write,
 };
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
