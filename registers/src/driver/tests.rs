@@ -431,6 +431,8 @@ impl Subscriber for Lines {
 fn what_the_operator_should_know_is_logged_once() {
     let (mut bench, lines) = (Bench::new(), Lines::default());
     bench.shared.lock().frame_bytes_max = 8;
+    // With a single subscriber, tracing lets the first thread that reaches a line decide for all whether it is logged: another test's.
+    let _second = tracing::Dispatch::new(Lines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
     for room in [Room::Ample, Room::Scarce, Room::Spent, Room::Scarce, Room::Ample] {
         bench.shared.lock().room = room;
