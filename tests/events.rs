@@ -39,6 +39,8 @@ impl Journal {
     /// It gets what this thread logs, until the guard is dropped.
     fn of_this_thread() -> (Self, DefaultGuard) {
         let journal = Self::default();
+        // With a single subscriber, another test's thread could switch a line off for all.
+        std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         (journal.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(journal)))
     }
 

@@ -166,6 +166,8 @@ async fn real_nodes_show_who_led_when() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().json().with_writer(move || writer.clone()).finish();
+    // With a single subscriber, another test's thread could switch a line off for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(subscriber);
     let nodes: [Node<Sum>; 3] = local::cluster(Sum::default).unwrap();
     nodes[0].propose(1).await.unwrap();

@@ -23,6 +23,8 @@ impl Log {
     fn begin() -> Self {
         let file = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        // With a single subscriber, another test's thread could switch a line off for all.
+        std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         Self { file, _logging: set_default(subscriber) }
     }
 

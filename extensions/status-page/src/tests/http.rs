@@ -114,6 +114,8 @@ fn without_the_password_only_probes_are_answered_and_learn_no_cause() {
 fn an_open_page_and_wrong_passwords_are_logged() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let lines = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
+    // With a single subscriber, another test's thread could switch a line off for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(lines.finish());
     // Its tasks run on this thread, whose lines are collected.
     let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
