@@ -44,8 +44,8 @@ impl LogRetention {
         self.behind.is_empty() && self.kept_behind.is_none()
     }
 
-    /// Holds the first snapshot back for `delay`, and returns it then; or a second one, at once. It follows the first entry at once, and
-    /// an initial member that lagged by a moment would be sent a state that it has, and lose the answers to its commands.
+    /// Returns the first snapshot only after `delay`; a second one ends the wait. Without the delay, an initial member that lags by a
+    /// moment would be sent a snapshot, and could not answer the commands in it.
     pub(crate) fn hold_first(
         &mut self,
         now: Time,
