@@ -98,7 +98,10 @@ pub(crate) const READ_PANICKED: &str = "the read panicked";
 async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
     match request {
         Request::Session { op, command } => {
-            let (index, answer) = node.propose_in_session(op, command).await?;
+            let (index, answer) = match op {
+                SessionOp::Open { idle_max_ms } => node.open_session(idle_max_ms).await?,
+                op => node.propose_in_session(op, command).await?,
+            };
             Ok(Reply::Session(index, answer))
         }
         Request::Query { level, query } => run_query(node, level, query, Ok).await.map(Reply::Query),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, GroupId, Membership, PeerConnection, Queryable};
+use consensus_api::{Error, GroupId, Membership, PeerConnection, Queryable, SessionOp};
 use credentials::{Reader, Socket, Writer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -216,6 +216,9 @@ async fn answered<S: Queryable, D>(
                 counted = share;
                 Reply::Query(answer)
             })
+        }
+        Call::Request(Request::Session { op: SessionOp::Open { idle_max_ms }, .. }) => {
+            server.node.open_session(idle_max_ms).await.map(|(index, answer)| Reply::Session(index, answer))
         }
         Call::Request(Request::Session { op, command }) => {
             let answers = server.limits.answers.clone();

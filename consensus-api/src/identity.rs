@@ -53,6 +53,11 @@ impl ClusterName {
     }
 }
 
+/// A random ID that distinguishes a cluster from every other cluster of the same name. Each bootstrap, restore, unsafe recovery and change
+/// of engine draws a new ID, and so does each group that a host creates. It is shown as 32 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ClusterId(pub [u8; 16]);
+
 /// The name an engine writes into log headers and handshakes, such as `raft`. At most 32 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineName(pub &'static str);

@@ -51,6 +51,7 @@
 //! * Errors: [`StartError`], [`Error`], [`StorageError`]; an [`OptionError`] before anything starts.
 
 mod address;
+mod canonical;
 mod catch_up;
 mod election_timers;
 mod engine;
@@ -110,7 +111,7 @@ pub use form::{Form, Reads};
 pub use former::{Applied, Newcomers, Outline, Succession};
 pub use group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
 pub use handover::Handover;
-pub use identity::{ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
+pub use identity::{ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
 pub use laws::Laws;
 pub use log_storage::{LogReader, LogStorage, Recovered, Room};
 pub use log_summary::{LogSummary, Run};

@@ -22,6 +22,10 @@ impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
         let written = postcard::to_io(&self.0, &mut sink).map(drop);
         sink.failed.map_or(written.map_err(io::Error::other), Err)
     }
+
+    fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&crate::canonical::digest(&self.0).map_err(io::Error::other)?)
+    }
 }
 
 /// The snapshot of a state machine whose state has had several formats: a clone of it, and the format to write. See
@@ -29,18 +33,27 @@ impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
 pub struct SerdeForm<S> {
     state: S,
     write: fn(S, &mut dyn Write) -> io::Result<()>,
+    write_canonical: fn(S, &mut dyn Write) -> io::Result<()>,
 }
 
 impl<S: Send + 'static> SerdeForm<S> {
     /// This state, to be written as a `T`.
     pub fn of<T: From<S> + Serialize + Send + 'static>(state: S) -> Self {
-        Self { state, write: |state, out| SerdeSnapshot(T::from(state)).write_to(out) }
+        Self {
+            state,
+            write: |state, out| SerdeSnapshot(T::from(state)).write_to(out),
+            write_canonical: |state, out| SerdeSnapshot(T::from(state)).write_canonical(out),
+        }
     }
 }
 
 impl<S: Send + 'static> Snapshot for SerdeForm<S> {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         (self.write)(self.state, out)
+    }
+
+    fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
+        (self.write_canonical)(self.state, out)
     }
 }
 

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApplyContext, Index, PayloadError};
 
-/// A client's session, identified by the log position at which it was opened. So the id is unique, and every replica derives the same
-/// one.
+/// A client's session. Every replica derives the same ID from the entry that opened the session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct SessionId {
     /// The entry that opened it.
     pub index: Index,
-    /// The position within that entry.
+    /// Distinguishes the sessions of that entry. For a client's session it has 31 random bits, so that a restored or rebuilt cluster does not
+    /// give out the same ID again.
     pub offset: u32,
 }
 

@@ -3,7 +3,8 @@
 use std::fmt::{Debug, Display, Formatter, Result};
 
 use crate::{
-    ClusterName, EngineName, Generation, GroupId, Incarnation, Index, LogTime, NodeId, StoreId, Time,
+    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, LogTime, NodeId, StoreId,
+    Time,
 };
 
 macro_rules! shown {
@@ -24,6 +25,8 @@ shown! {
     Debug GroupId(group) "group-{}" group.0;
     Display ClusterName(name) "{}" name.as_str();
     Debug ClusterName(name) "{:?}" name.as_str();
+    Display ClusterId(id) "{:032x}" u128::from_be_bytes(id.0);
+    Debug ClusterId(id) "cluster-{}" id;
     Display EngineName(name) "{}" name.0;
     Debug EngineName(name) "{}" name.0;
     Display StoreId(store) "{:032x}" store.0;

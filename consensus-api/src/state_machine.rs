@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use thiserror::Error;
 
-use crate::{ApplyContext, Index, Payload};
+use crate::{ApplyContext, ClusterId, Index, Payload};
 
 /// A deterministic service: the same commands in the same order give the same state and the same answers, on every node and in every
 /// later replay of the log.
@@ -115,6 +115,23 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// For a state machine that keeps its state on a disk of its own: the ID that [`set_cluster_id`](Self::set_cluster_id) stored last.
+    /// The node refuses to start if the ID differs from the ID of its log. By default there is none, and the node cannot recognize the data
+    /// of another cluster.
+    fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
+
+    /// For a state machine that keeps its state on a disk of its own: stores the ID of the cluster with the state. The node calls it before
+    /// it applies the cluster's first entry, and after a restore. `None` removes the ID: the state is about to begin a new cluster.
+    ///
+    /// # Errors
+    /// [`Failure`] when the ID cannot be stored; the node then stops.
+    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
+        let _ = id;
+        Ok(())
+    }
+
     /// Whether [`apply`](Self::apply), or the closure of a read, may wait: for a lock, a channel, a disk, or a future. `true` by default: the
     /// state machine then has a thread of its own. If they only compute, return `false`: the node applies commands on its own task while
     /// that is quick, and answers few clients several times as fast. `snapshot_with_serde!(nonblocking)` does so.
@@ -204,4 +221,20 @@ pub trait Snapshot: Send + 'static {
     /// # Errors
     /// Whatever the writer reports.
     fn write_to(self, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Writes bytes that are equal for equal states and differ for different states. The initial members of a cluster compare a digest of
+    /// these bytes. Nothing reads them back.
+    ///
+    /// The default is [`write_to`](Self::write_to). Implement this method if equal states can have different snapshots, for example because
+    /// a snapshot has hash order or a creation time. [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it, and ignores the
+    /// order within maps and hash sets.
+    ///
+    /// # Errors
+    /// Whatever the writer reports.
+    fn write_canonical(self, out: &mut dyn Write) -> io::Result<()>
+    where
+        Self: Sized,
+    {
+        self.write_to(out)
+    }
 }

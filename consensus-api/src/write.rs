@@ -23,7 +23,8 @@ pub struct SnapshotMark {
 /// One change to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
-    /// Replaces the engine's hard state: its votes and promises. Opaque; at most [`HARD_STATE_BYTES_MAX`].
+    /// Replaces the engine's hard state: its votes and promises. Opaque. An engine writes at most [`HARD_STATE_BYTES_MAX`], and
+    /// the node adds up to 66 bytes for the ID of the cluster.
     HardState(Bytes),
     /// Removes every entry from this index on.
     TruncateFrom(Index),
@@ -44,7 +45,7 @@ pub enum Op {
     Watermark(Index),
 }
 
-/// The largest hard state, in bytes.
+/// The largest hard state of an engine, in bytes.
 pub const HARD_STATE_BYTES_MAX: usize = 256;
 
 /// An ordered list of changes that become durable together: after a crash either all of them are there or none.

@@ -9,18 +9,21 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::{Entry, EntryKind, Error, Failure, NodeId};
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use consensus_api::{ClusterId, Entry, EntryKind, Error, Failure, NodeId};
 
-/// What quorate itself does alike on every member: in this release, the same as in the first. A change of that must raise it, and depend on
-/// the agreed version ([`Applier::cluster_version`](crate::Applier::cluster_version)).
-const CORE: u32 = 0;
+/// What quorate itself does alike on every member. A change of that must raise it, and depend on the agreed version
+/// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
+const CORE: u32 = CLUSTER_IDS;
+
+/// From this level on a cluster has an ID, and session IDs have a random part.
+const CLUSTER_IDS: u32 = 1;
 
 /// A version that members run, or have agreed on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {
-    /// The version of quorate itself: what its nodes do alike beside the state machine. 0 is that of the first release.
+    /// The version of quorate itself: what its nodes do alike beside the state machine. Versions 0.1.0 and 0.1.1 have level 0.
     pub core: u32,
     /// The version of the state machine: see [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
     pub machine: u32,
@@ -30,6 +33,14 @@ impl ClusterVersion {
     /// What this build runs, with a state machine of that version.
     pub(crate) const fn with_machine(machine: u32) -> Self {
         Self { core: CORE, machine }
+    }
+
+    /// The version of a cluster that got its ID at its bootstrap, before any agreement.
+    pub(crate) const BOOTSTRAPPED: Self = Self { core: CLUSTER_IDS, machine: 0 };
+
+    /// Whether members with this version know cluster IDs.
+    pub(crate) const fn has_cluster_ids(self) -> bool {
+        self.core >= CLUSTER_IDS
     }
 
     /// Whether a member with this version can do everything that the other version requires.
@@ -80,12 +91,20 @@ impl ClusterVersion {
 
     /// The body of the entry that agrees on this version: one command of an entry of sessions, in place of a session's operation. A member
     /// of the first release gets it only if it was added or brought back later, and stops there with an error.
-    pub(crate) fn agreement(self) -> Bytes {
-        let mut body = BytesMut::with_capacity(13);
-        body.put_u32_le(9);
-        body.put_u8(AGREEMENT);
-        self.encode(&mut body);
-        body.freeze()
+    ///
+    /// `id` follows the version. The ID in the first such entry becomes the ID of a cluster that has none.
+    pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
+        let mut command = vec![AGREEMENT];
+        self.encode(&mut command);
+        if self.has_cluster_ids() {
+            command.put_slice(&id.0);
+        }
+        [&(command.len() as u32).to_le_bytes()[..], &command].concat().into()
+    }
+
+    /// The cluster ID in an entry that [agrees](Self::agreed_in) on a version.
+    pub(crate) fn cluster_id_in(agreement: &Entry) -> Option<ClusterId> {
+        agreement.body.get(13..)?.first_chunk().copied().map(ClusterId)
     }
 
     /// The version that this entry agrees on, if it is one that does.
@@ -152,6 +171,7 @@ impl Upgrade {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
     use consensus_api::{LogTime, ProposalId, SessionOp};
 
     use super::*;
@@ -163,7 +183,8 @@ mod tests {
     #[test]
     fn an_entry_that_agrees_is_distinguished_from_one_of_sessions() {
         let entry = |body| Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body);
-        let agreement = entry(version(1, 7).agreement());
+        let agreement = entry(version(1, 7).agreement(ClusterId([3; 16])));
+        assert_eq!(ClusterVersion::cluster_id_in(&agreement), Some(ClusterId([3; 16])));
         assert_eq!(ClusterVersion::agreed_in(&agreement), Some(version(1, 7)));
         let mut command = agreement.commands().next().expect("one").expect("a whole one");
         let error = SessionOp::decode(&mut command).expect_err("a member of the first release stops at it");
@@ -172,7 +193,7 @@ mod tests {
         let op = SessionOp::Open { idle_max_ms: 5 };
         consensus_api::Commands::push_in_session(&mut body, &op, &[]).expect("a small one");
         assert_eq!(ClusterVersion::agreed_in(&entry(body.freeze())), None);
-        assert_eq!(ClusterVersion::agreed_in(&entry(version(1, 7).agreement().slice(..9))), None);
+        assert_eq!(ClusterVersion::agreed_in(&entry(agreement.body.slice(..9))), None);
     }
 
     #[test]

@@ -41,6 +41,7 @@
 //! * **First in, first out.** Proposals of one node take effect in the order in which they were handed over.
 //! * **A disk for each member.** A cluster is bootstrapped once all initial members know each other's disks. A member's message counts only
 //!   if it comes from the disk that the membership records for it.
+//! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
 //! * **Bounded.** Requests, entries in memory and entries being applied each have a budget in bytes; see [`Options`].
 
 mod applier;
@@ -58,6 +59,7 @@ mod memory_logs;
 mod message;
 mod meter;
 mod options;
+mod origin;
 mod panics;
 mod read_level;
 mod replica;
@@ -68,6 +70,8 @@ mod start;
 mod status;
 mod system_clock;
 
+#[doc(hidden)]
+pub use applier::identity::UNIQUE_SESSION;
 pub use applier::{Applier, PointInTime};
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
@@ -83,6 +87,8 @@ pub use memory_logs::MemoryLogs;
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
 pub use options::{ApplyOn, CompactionPolicy, NodeConfig, Options, SnapshotSource};
+#[doc(hidden)]
+pub use origin::hard_state::outline_of_engine;
 pub use read_level::ReadLevel;
 #[doc(hidden)]
 pub use replica::log::write_pipeline::WritePipeline;

@@ -4,6 +4,7 @@ mod answers;
 pub(crate) mod block_on;
 pub(crate) mod divergence;
 pub(crate) mod fallback_runtime;
+pub(crate) mod identity;
 pub(crate) mod placement;
 pub(crate) mod point_in_time;
 pub(crate) mod pool;
@@ -15,19 +16,21 @@ pub(crate) mod worker;
 pub(crate) mod worker_port;
 
 use std::cell::Cell;
-use std::io::Read;
+use std::io::{self, Read};
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ApplyContext, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership, Payload,
-    SessionOp, SnapshotMark, StateMachine,
+    ApplyContext, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership,
+    Payload, SessionOp, SnapshotMark, StateMachine,
 };
 
 use crate::applier::divergence::Divergence;
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Receipt, Sessions};
 use crate::cluster_version::ClusterVersion;
+use crate::origin::initial_state::Digesting;
+use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
 use crate::reply::{Reply, SessionAnswer};
 use crate::snapshot_header::SnapshotHeader;
@@ -48,6 +51,11 @@ pub struct Applier<S> {
     runs: ClusterVersion,
     /// The last entry that the state machine has persisted, if it persists its state itself. Entries up to there are not applied again.
     own: Option<Index>,
+    origin: SharedOrigin,
+    /// The cluster ID that the state machine has stored.
+    machine_cluster: Option<ClusterId>,
+    /// The digest of the restored snapshot, if initial members have to compare it.
+    stored_digest: [u8; 16],
 }
 
 impl<S: StateMachine> Applier<S> {
@@ -55,6 +63,9 @@ impl<S: StateMachine> Applier<S> {
     pub fn new(machine: S, members: Membership) -> Self {
         Self {
             own: machine.applied(),
+            origin: SharedOrigin::default(),
+            machine_cluster: machine.cluster_id(),
+            stored_digest: [0; 16],
             version: ClusterVersion::default(),
             runs: ClusterVersion::with_machine(machine.machine_version()),
             machine,
@@ -74,8 +85,12 @@ impl<S: StateMachine> Applier<S> {
         self
     }
 
-    /// The cluster was bootstrapped with these members.
+    /// The cluster was bootstrapped with these members. If the cluster begins with a state, the log continues behind the snapshot of it.
     pub fn bootstrapped(&mut self, members: Membership) {
+        let initial = self.origin.get().and_then(|origin| origin.initial);
+        if let Some(initial) = initial.filter(|_| !members.voters().is_empty()) {
+            self.applied = self.applied.max(initial.index);
+        }
         self.membership = members;
     }
 
@@ -119,11 +134,6 @@ impl<S: StateMachine> Applier<S> {
         self.own.is_some_and(|own| own > self.applied)
     }
 
-    /// The state is the one that this snapshot will hold: the next entry to apply is the one after it.
-    pub(crate) fn begin_at(&mut self, mark: &SnapshotMark) {
-        (self.applied, self.generation) = (mark.index, mark.generation);
-    }
-
     /// Applies one entry, and passes the reply to each command to `reply`.
     ///
     /// # Errors
@@ -134,6 +144,7 @@ impl<S: StateMachine> Applier<S> {
             return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
         }
         self.time = self.time.max(entry.time);
+        self.follow_origin()?;
         match entry.kind {
             EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => self.agree(entry)?,
             // The state machine holds it already.
@@ -161,6 +172,10 @@ impl<S: StateMachine> Applier<S> {
         let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
         self.runs.check(version, &format!("entry {}", entry.index))?;
         self.version = self.version.highest(version);
+        if let Some(id) = ClusterVersion::cluster_id_in(entry) {
+            self.origin.get_or_init(|| Origin { id, initial: None });
+        }
+        self.label_machine()?;
         self.announce_version()
     }
 
@@ -211,7 +226,7 @@ impl<S: StateMachine> Applier<S> {
         for (offset, command) in (0..).zip(entry.commands()) {
             let at = self.at(entry, offset);
             let command = command.map_err(|error| failed(at, &error.to_string()))?;
-            let answer = self.apply_in_session(at, command);
+            let answer = self.apply_in_session(entry, at, command);
             reply(Reply::Session(answer.map_err(|failure| failed(at, &failure.0))?));
         }
         Ok(())
@@ -233,6 +248,7 @@ impl<S: StateMachine> Applier<S> {
     /// Carries out a command of a session once, and gives every retry the same answer.
     fn apply_in_session(
         &mut self,
+        entry: &Entry,
         at: ApplyContext,
         mut command: Bytes,
     ) -> Result<Result<SessionAnswer, Error>, Failure> {
@@ -242,8 +258,9 @@ impl<S: StateMachine> Applier<S> {
                 return Ok(Err(Error::Refused { reason: NO_SESSIONS.to_owned() }));
             }
             SessionOp::Open { idle_max_ms } => {
-                self.sessions.open(at.into(), idle_max_ms, at.time);
-                return Ok(Ok(SessionAnswer::Opened(at.into())));
+                let session = self.session_id(entry, at, &command);
+                self.sessions.open(session, idle_max_ms, at.time);
+                return Ok(Ok(SessionAnswer::Opened(session)));
             }
             SessionOp::Close { session } => {
                 self.sessions.close(session, at.time);
@@ -286,7 +303,7 @@ impl<S: StateMachine> Applier<S> {
             mark.index = mark.index.prev();
         }
         let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
-        let header = SnapshotHeader::new(self.time, self.version);
+        let header = self.snapshot_header();
         Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofread: None })
     }
 
@@ -295,14 +312,39 @@ impl<S: StateMachine> Applier<S> {
     /// # Errors
     /// [`Failure`] when the bytes are no snapshot of this state machine.
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
-        let SnapshotHeader { time, version, has_sessions } = SnapshotHeader::read_from(from)?;
+        let members = &mark.membership;
+        let has_stores = members.members().any(|member| members.store(member).is_some());
+        if has_stores || mark.generation != Generation::ZERO {
+            return self.read_snapshot(mark, from, true);
+        }
+        // The snapshot precedes a bootstrap: its origin is that of the cluster that it was copied from.
+        if members.voters().len() < 2 {
+            return self.read_snapshot(mark, from, false);
+        }
+        let mut from = Digesting::new(from);
+        self.read_snapshot(mark, &mut from, false)?;
+        io::copy(&mut from, &mut io::sink())?;
+        self.stored_digest = from.finish();
+        Ok(())
+    }
+
+    fn read_snapshot(
+        &mut self,
+        mark: SnapshotMark,
+        from: &mut dyn Read,
+        is_own: bool,
+    ) -> Result<(), Failure> {
+        let SnapshotHeader { time, version, origin, has_sessions } = SnapshotHeader::read_from(from)?;
         self.runs.check(version, "the snapshot")?;
+        origin.filter(|_| is_own).map_or(Ok(()), |origin| self.accept_origin(origin))?;
         let limits = &Limits::IN_FORCE;
         let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
         self.version = version;
         if self.own.is_none_or(|own| own < mark.index) {
             let machine = &mut self.machine;
             catch_panic(|| machine.restore_at(version.machine, from))?;
+            self.machine_cluster = self.machine.cluster_id();
+            self.label_machine()?;
         }
         self.announce_version()?;
         self.time = time;

@@ -177,8 +177,14 @@ mod tests {
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
         let (status, snapshots) =
             (SharedStatus::new(follower(), Upgrade::default()), Weak::<NoSnapshots>::new());
-        let shared =
-            Shared::new((&identity(), GroupId::ZERO), requests, budget, status.clone(), &options, snapshots);
+        let shared = Shared::new(
+            (&identity(), GroupId::ZERO, std::sync::Arc::default()),
+            requests,
+            budget,
+            status.clone(),
+            &options,
+            snapshots,
+        );
         let mut answer = pin!(ask(Node::new(shared)));
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");

@@ -29,6 +29,7 @@ use futures::future::{Either, ready, select};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
+use crate::applier::identity::UNIQUE_SESSION;
 use crate::handle::request::{Request, WithAnswer};
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ReadFn, Written};
@@ -107,6 +108,9 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// Clients that number their commands are built on this; see [`SessionOp`]. Two attempts at one command may be under way at once.
     ///
+    /// Open sessions with [`open_session`](Self::open_session). The ID that [`SessionOp::Open`] gets here is its log position, which a
+    /// restored or rebuilt cluster may give to another client.
+    ///
     /// # Errors
     /// As [`propose`](Self::propose), and [`Error::SessionExpired`]. After [`Error::OutcomeUnknown`] the same request may be retried.
     pub fn propose_in_session(
@@ -115,6 +119,20 @@ impl<S: StateMachine, D> Node<S, D> {
         command: Bytes,
     ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
         self.propose_in_session_with(op, command, identity)
+    }
+
+    /// Opens a session that expires after this idle time, in milliseconds of log time. Its ID has a random part, so a client of an earlier
+    /// cluster cannot use it by accident.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose). A retry opens another session, and an unused session expires.
+    pub fn open_session(
+        &self,
+        idle_max_ms: u64,
+    ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
+        let (op, bytes) = (SessionOp::Open { idle_max_ms }, Bytes::from_static(UNIQUE_SESSION));
+        let request = move |command, bytes| Request::propose_in_session(op, command, bytes, identity);
+        self.hand_over_when_room(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
     }
 
     /// As [`propose_in_session`](Self::propose_in_session), and gives the answer to `keep` before the next command is applied: a server

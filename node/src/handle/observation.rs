@@ -1,6 +1,6 @@
 //! What a node shows of itself: its status, its leader, and how far an upgrade is.
 
-use consensus_api::{Error, NodeId, StateMachine};
+use consensus_api::{ClusterId, Error, NodeId, StateMachine};
 use tokio::sync::watch;
 
 use crate::cluster_version::Upgrade;
@@ -17,6 +17,12 @@ impl<S: StateMachine, D> Node<S, D> {
     /// host, positions and members may be 50 ms old in a run of quick writes, and half a second if many groups are busy.
     pub fn status(&self) -> Status {
         self.shared.status.read(Status::clone)
+    }
+
+    /// The random ID of this node's cluster, or of its group on a host. `None` until the node has bootstrapped or joined a cluster, and
+    /// while a member runs a version before 0.1.2.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.shared.origin.get().map(|origin| origin.id)
     }
 
     /// The leader, as far as this node knows. Costs less than the whole [`status`](Self::status).

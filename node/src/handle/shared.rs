@@ -12,10 +12,12 @@ use crate::handle::channel::Sender;
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
 use crate::options::Options;
+use crate::origin::SharedOrigin;
 use crate::status::{RUNTIME_GONE, Status};
 
 pub(crate) struct Shared<S: StateMachine> {
     pub(crate) cluster: ClusterName,
+    pub(crate) origin: SharedOrigin,
     pub(crate) node: NodeId,
     pub(crate) group: GroupId,
     pub(crate) engine: EngineName,
@@ -34,7 +36,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 impl<S: StateMachine> Shared<S> {
     pub(crate) fn new(
-        (identity, group): (&Identity, GroupId),
+        (identity, group, origin): (&Identity, GroupId, SharedOrigin),
         requests: Sender<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
         status: SharedStatus,
@@ -43,6 +45,7 @@ impl<S: StateMachine> Shared<S> {
     ) -> Self {
         Self {
             cluster: identity.cluster.clone(),
+            origin,
             node: identity.node,
             group,
             engine: identity.engine,

@@ -1,6 +1,7 @@
 //! [`PeerMessage`]: the messages between nodes, which also carry those of the engines.
 
 mod clocks;
+mod verdict;
 mod version;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -12,8 +13,9 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::attachment::Attachment;
+use crate::message::given_state::GivenState;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
-pub(crate) use crate::message::peer_message::version::GivenState;
+pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
 
 /// Set in the first byte of a head that ends with the header of the first entry. The frame's body begins with that entry's body.
 const HEADER_APART: u8 = 0x80;
@@ -46,9 +48,11 @@ pub(crate) enum PeerMessage<M> {
     SnapshotDelegated { to: NodeId, least: Index },
     /// The follower reports on the snapshot for that member.
     SnapshotProgress { to: NodeId, progress: TransferProgress },
-    /// A disk that is to bootstrap a cluster asks which disk the receiver has recorded for its member.
+    /// Asks which disk the receiver has recorded for the sender. Its attachment is a [hello](crate::message::hello).
     StoreQuery,
-    /// The answer to a [`StoreQuery`](Self::StoreQuery) of that disk, or to any other message from it.
+    /// Only a hello: the answer of a node that has no verdict. Versions before 0.1.2 drop it.
+    Hello,
+    /// The answer to a [`StoreQuery`](Self::StoreQuery) of that disk, or to any other message from it. Its attachment is a hello.
     StoreVerdict { asked: StoreId, verdict: StoreVerdict },
     /// A disk that replaces that damaged one asks to be readmitted as its member's.
     Readmit { lost: StoreId },
@@ -97,21 +101,6 @@ pub(crate) enum TransferProgress {
     Failed,
 }
 
-/// The answer to a disk that sends as a member.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum StoreVerdict {
-    /// The sender is about to bootstrap the cluster, too, and has the receiver among its initial members.
-    Bootstrapping,
-    /// The sender is a member, and has this disk recorded for the receiver; zero if none in particular.
-    KnownBy(StoreId),
-    /// The sender is a member. The receiver was added to the cluster, and no disk of it is recorded yet.
-    Awaited,
-    /// The receiver lags behind: the log lists the sender's disk as of this committed entry.
-    KnownSince { as_of: Index },
-    /// The receiver is not a member, as of the last committed entry that the sender has reached.
-    Unknown { as_of: Index },
-}
-
 /// Why a forwarded entry was not taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -142,6 +131,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::SnapshotDelegated { .. }
             | Self::SnapshotProgress { .. }
             | Self::StoreQuery
+            | Self::Hello
             | Self::StoreVerdict { .. }
             | Self::Readmit { .. }
             | Self::MembersWanted
@@ -150,6 +140,11 @@ impl<M: Message> PeerMessage<M> {
             | Self::GivenState(_)
             | Self::Version { .. } => Lane::Control,
         }
+    }
+
+    /// Whether it only tells of versions or addresses, and so may be taken before the handshake.
+    pub(crate) const fn is_discovery(&self) -> bool {
+        matches!(self, Self::Version { .. } | Self::Form(_) | Self::MembersWanted | Self::Members(_))
     }
 
     const fn kind(&self) -> u8 {
@@ -165,7 +160,7 @@ impl<M: Message> PeerMessage<M> {
             Self::AdminRequest { .. } => 8,
             Self::AdminRequestEnded { .. } => 9,
             Self::StoreQuery => 10,
-            Self::StoreVerdict { .. } | Self::Version { .. } | Self::GivenState(_) => 11,
+            Self::StoreVerdict { .. } | Self::Version { .. } | Self::GivenState(_) | Self::Hello => 11,
             Self::SnapshotDelegated { .. } => 12,
             Self::SnapshotProgress { .. } => 13,
             Self::Readmit { .. } => 14,
@@ -243,8 +238,9 @@ impl<M: Message> PeerMessage<M> {
             Self::Readmit { lost } => out.put_u128_le(lost.0),
             Self::StoreVerdict { asked, verdict } => {
                 out.put_u128_le(asked.0);
-                put_verdict(out, *verdict);
+                verdict::put(out, *verdict);
             }
+            Self::Hello => version::put_hello(out),
             Self::GivenState(state) => version::put_state(out, *state),
             Self::Version { version, asks, form } => version::put(out, *version, *asks, *form),
         }
@@ -314,7 +310,8 @@ impl<M: Message> PeerMessage<M> {
             11 => match StoreId(from.try_get_u128_le()?) {
                 version::VERSION_MARK => version::get(from)?,
                 version::GIVEN_STATE_MARK => version::get_state(from)?,
-                asked => Self::StoreVerdict { asked, verdict: get_verdict(from)? },
+                version::HELLO_MARK => version::get_hello(from)?,
+                asked => Self::StoreVerdict { asked, verdict: verdict::get(from)? },
             },
             12 => Self::SnapshotDelegated {
                 to: NodeId(from.try_get_u64_le()?),
@@ -334,32 +331,6 @@ impl<M: Message> PeerMessage<M> {
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }
-    }
-}
-
-fn put_verdict(out: &mut BytesMut, verdict: StoreVerdict) {
-    let (kind, store) = match verdict {
-        StoreVerdict::Bootstrapping => (1, StoreId::default()),
-        StoreVerdict::KnownBy(store) => (2, store),
-        StoreVerdict::Awaited => (3, StoreId::default()),
-        StoreVerdict::Unknown { as_of } => (4, StoreId(u128::from(as_of.0))),
-        StoreVerdict::KnownSince { as_of } => (5, StoreId(u128::from(as_of.0))),
-    };
-    out.put_u8(kind);
-    out.put_u128_le(store.0);
-}
-
-fn get_verdict(from: &mut Bytes) -> Result<StoreVerdict, MessageError> {
-    match (from.try_get_u8()?, StoreId(from.try_get_u128_le()?)) {
-        (2, store) => Ok(StoreVerdict::KnownBy(store)),
-        (1, StoreId(0)) => Ok(StoreVerdict::Bootstrapping),
-        (3, StoreId(0)) => Ok(StoreVerdict::Awaited),
-        (kind @ (4 | 5), StoreId(index)) => match (kind, u64::try_from(index).map(Index)) {
-            (4, Ok(as_of)) => Ok(StoreVerdict::Unknown { as_of }),
-            (_, Ok(as_of)) => Ok(StoreVerdict::KnownSince { as_of }),
-            (_, Err(_)) => Err(MessageError("no entry has such a number")),
-        },
-        _ => Err(MessageError("an unknown verdict")),
     }
 }
 

@@ -28,6 +28,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
                 return self.apply.queue.read_upto(durable, self.log.blocks.epoch(), &mut self.cx);
             };
+            if next == Index(1)
+                && let Err(cause) = self.members.before_log.check(&self.cx)
+            {
+                return self.stop(cause);
+            }
             self.apply.queue.hand_over(entry.record_len(), durable);
             if let Some(members) = membership_in(&entry) {
                 self.members.removal.learn(self.cx.now, entry.index, members);
@@ -37,6 +42,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.requests.forwarding.clocks.pass_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
+                ClusterVersion::cluster_id_in(&entry)
+                    .into_iter()
+                    .for_each(|id| self.cluster_id_committed(id));
                 self.version_agreed(version);
             }
             if entry.kind.has_commands() && !is_time_tick(&entry) {
@@ -89,6 +97,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// The agreed version, according to the snapshot that the state machine was restored from. Entries need no such report.
     pub fn version_agreed(&mut self, version: ClusterVersion) {
         self.members.versions.agree(version);
+        self.store_origin();
     }
 
     /// The log has reached this time, according to an entry or a snapshot.
@@ -107,12 +116,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.snapshot_ended();
-        let is_initial_state = self.members.initial_state.snapshot_ended();
+        if self.is_saving_initial_state() {
+            return self.initial_state_saved(mark.map(|mark| mark.index));
+        }
         match mark {
-            Ok(_) if is_initial_state => {}
-            Err(cause) if is_initial_state => {
-                self.stop(format!("the state that the cluster is to begin with cannot be kept: {cause}"));
-            }
             Ok(mark) => {
                 self.apply.snapshot = self.apply.snapshot.max(mark.index);
                 if mark.index <= self.cx.standing.commit {
@@ -130,14 +137,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Has the log trimmed behind a new snapshot of this node, as far as other members allow. Without a new one: behind the last, once they
     /// need less.
     #[cold]
-    pub(crate) fn trim_log(&mut self, mut new: Option<SnapshotMark>) {
-        if self.apply.queue.lacks_first_snapshot() {
-            let delay = self.cx.options.timing.election_timeout_min;
-            new = self.apply.retention.hold_first(self.cx.now, new, delay);
-            if new.is_none() {
-                return;
-            }
-        }
+    pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
         if new.is_some() && !self.cx.surplus.is_idle() {
             self.send_to_surplus(); // or a follower would need the snapshot for the entries that wait
         }

@@ -2,12 +2,14 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Arrival, Engine, Entry, Event, Frame, Generation, LogTime, Membership, NodeId, ProposalId, StoreId, Time,
+    Arrival, Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
 };
 
 use crate::message::attachment::Attachment;
+use crate::message::hello::Hello;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
+use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
 use crate::replica::proposing::read_event;
 use crate::replica::snapshot_transfer;
@@ -26,7 +28,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Arrival::Connected(peer) => {
                 self.members.versions.meet(now);
-                self.members.send_given_state(peer, &mut self.cx);
+                self.members.before_log.send_checksum(peer, &mut self.cx);
+                if self.members.lacks_handshake(peer, self.engine.membership(), &self.cx) {
+                    self.members.query_store(peer, &mut self.cx);
+                }
                 self.transfers.sending.is_within_reach(now, peer, true);
                 // A host says which of the voters asks for votes first.
                 if !self.cx.is_hosted || self.cx.standing.leader.is_some() {
@@ -71,31 +76,68 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     ) {
         let (in_force, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::StoreQuery => {
-                let reached = self.apply.queue.next().prev();
-                self.members.store_queried((from, store), (in_force, reached), cx);
-            }
-            PeerMessage::StoreVerdict { asked, verdict } => {
-                if self.members.store_verdict((from, store), (asked, verdict), in_force, cx) {
-                    self.become_member(Membership::default());
+            PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
+                match Hello::of(attachment) {
+                    Ok(hello) => self.handshake_message((from, store), &message, hello),
+                    Err(_) => self.note(format!("node {from} sent an invalid frame: its hello is cut short")),
                 }
             }
-            PeerMessage::GivenState(state) => self.members.given_state_received(from, state, cx),
+            PeerMessage::GivenState(checksum) => match &mut self.members.bootstrap {
+                Some(bootstrap) => drop(bootstrap.checksums.insert(from, checksum)),
+                None => self.members.before_log.checksum_received(from, checksum, cx),
+            },
             PeerMessage::Readmit { lost } => self.members.readmit(from, (lost, store), in_force, cx),
             _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
                 self.member_message((from, store), message, attachment);
             }
             // The messages among members are not for a disk that cannot vote yet.
-            _ if self.members.bootstrap.is_some() || !self.members.admits(from, store, in_force, cx) => {}
+            _ if self.members.bootstrap.is_some() => {}
+            message if self.members.is_of_cluster((from, store), in_force, cx) => {
+                if self.members.admits(from, store, in_force, cx) {
+                    self.record_store(from, store);
+                    self.member_message((from, store), message, attachment);
+                }
+            }
             message => {
-                self.record_store(from, store);
-                self.member_message((from, store), message, attachment);
+                self.members.query_store(from, cx);
+                // Versions before 0.1.2 may answer no handshake, and have to learn that their disk is refused.
+                let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
+                // A new node needs the addresses of the members before it can be added.
+                if is_checked && self.members.admits(from, store, in_force, cx) && message.is_discovery() {
+                    self.member_message((from, store), message, attachment);
+                }
             }
         }
     }
 
+    /// Takes a message about stores, with the sender's hello.
+    fn handshake_message(
+        &mut self,
+        peer: (NodeId, StoreId),
+        message: &PeerMessage<E::Message>,
+        hello: Option<Hello>,
+    ) {
+        if let PeerMessage::StoreVerdict { asked, verdict } = *message {
+            return self.verdict_received(peer, (asked, verdict), hello);
+        }
+        if matches!(message, PeerMessage::StoreQuery) {
+            let reached = self.apply.queue.next().prev();
+            self.members.store_queried(peer, (self.engine.membership(), reached), &mut self.cx);
+        }
+        let is_empty = self.engine.membership().members().next().is_none();
+        let is_undecided = self.hello_received(peer, (hello, None)) == Relation::Undecided;
+        // An empty node needs a verdict to join. It asks only a node of a cluster, so 2 empty nodes do not ask each other in a loop.
+        if is_empty
+            && is_undecided
+            && hello.is_some_and(|hello| hello.origin.is_some() && !hello.is_empty)
+            && matches!(message, PeerMessage::StoreQuery)
+        {
+            self.members.query_store(peer.0, &mut self.cx);
+        }
+    }
+
     /// A message came from a member whose disk is not recorded yet: the leader has it recorded.
-    fn record_store(&mut self, member: NodeId, store: StoreId) {
+    pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let members = self.engine.membership();
         if !self.cx.leads() || members.store(member).is_some() {
             return; // nearly always
@@ -164,6 +206,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.version_received(from, (version, form, asks), cx);
             }
             PeerMessage::StoreQuery
+            | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
             | PeerMessage::GivenState(_)
             | PeerMessage::Readmit { .. } => {} // taken before, from any disk

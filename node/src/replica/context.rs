@@ -13,6 +13,7 @@ use consensus_api::{
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::options::Options;
+use crate::origin::hard_state::StoredOrigin;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::pacing::Pacing;
@@ -22,6 +23,7 @@ use crate::replica::surplus::Surplus;
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
+    pub(crate) origin: StoredOrigin,
     pub(crate) options: Arc<Options>,
     pub(crate) activity: Activity,
     /// It is one of many on its host, in a group other than 0.
@@ -73,7 +75,7 @@ const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(
-        identity: Identity,
+        (identity, origin): (Identity, StoredOrigin),
         options: Arc<Options>,
         (can, standing): (Capabilities, Standing),
         now: Time,
@@ -83,6 +85,7 @@ impl Context {
         let (activity, is_hosted, economy) = (Activity::Awake, false, Economy::default());
         Self {
             identity,
+            origin,
             options,
             activity,
             is_hosted,
@@ -192,7 +195,12 @@ pub(crate) mod tests {
 
     /// The context of node 1 in a cluster that node 1 or node 2 leads.
     pub(crate) fn context(leader: u64) -> Context {
-        Context::new(identity(), Arc::default(), (CAN, led_by(leader, 1)), Time::ZERO)
+        Context::new(
+            (identity(), StoredOrigin::default()),
+            Arc::default(),
+            (CAN, led_by(leader, 1)),
+            Time::ZERO,
+        )
     }
 
     fn led_by(leader: u64, term: u64) -> Standing {

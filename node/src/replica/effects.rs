@@ -2,7 +2,7 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    After, Effects, Engine, Event, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,
+    After, Effects, Engine, Event, Index, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,
 };
 
 use crate::message::attachment::Attachment;
@@ -63,7 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn carry_out_effects(&mut self) {
-        self.log.take_writes(&mut self.effects);
+        self.log.take_writes(&mut self.effects, &mut self.cx.origin);
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
         }
@@ -138,7 +138,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let bytes = attachment.len();
         if own {
             self.buffers.own_entries.push(OwnEntries { message: outgoing.message, attachment });
-        } else if !self.needs_a_snapshot(to) {
+        } else if self.members.lacks_handshake(to, self.engine.membership(), &self.cx) {
+            self.members.query_store(to, &mut self.cx);
+        } else if first > Index(1) || !self.needs_a_snapshot(to) {
             self.cx.send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
         }
         self.buffers.sent.push(Sent { to, first, last, bytes });
@@ -177,9 +179,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Whether the log is not enough for this member: it lacks the initial state, and no snapshot has that yet.
+    /// Whether the log is not enough for this member: it may lack the state before entry 1, and no snapshot has replaced that entry yet.
     fn needs_a_snapshot(&self, member: NodeId) -> bool {
         self.apply.queue.lacks_first_snapshot()
-            && self.members.initial_state.is_newer(member, self.engine.membership())
+            && !self.members.before_log.is_initial(member, self.engine.membership())
     }
 }

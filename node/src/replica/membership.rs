@@ -1,22 +1,20 @@
-//! How this node becomes a member, and how the members change, agree and hand over leadership.
+//! How the members change, agree and hand over leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{
-    Engine, Error, Event, Form, Generation, Index, Membership, NodeId, Op, PeerConnection, ProposalId, Time,
-};
+use consensus_api::{Engine, Error, Event, Form, Generation, NodeId, PeerConnection, ProposalId, Time};
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
-use crate::message::peer_message::GivenState;
 use crate::options::Options;
+use crate::origin::Origin;
+use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
 use crate::replica::members::admin_requests::silence::too_few_answer;
 use crate::replica::requests::proposals::Unawaited;
-use crate::replica::{ApplyWork, Replica};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// The version of the state machine that this node runs; 0 until it is set.
@@ -45,60 +43,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.peers.discovery.connections_changed(now, connections);
     }
 
-    /// Whether the state given to this node counts: nothing has replaced it.
-    pub(crate) fn counts_given_state(&self) -> bool {
-        self.apply.snapshot == Index::ZERO && !self.members.stores.is_substitute()
-    }
-
-    /// The state that this node was given at its start, though it may have a log already.
-    pub(crate) fn set_given_state(&mut self, state: GivenState) {
-        self.members.set_given_state(state, &mut self.cx);
-        if self.members.bootstrap.is_none() && self.members.initial_state.is_saved() {
-            self.apply.queue.begins_with_a_state();
-        }
-    }
-
-    /// Continues to bootstrap the cluster, if this node is doing that. It can vote only when the initial state is on disk.
-    #[cold]
-    pub(crate) fn continue_bootstrap(&mut self) {
-        let Some(initial) = self.members.continue_bootstrap(&mut self.cx) else { return };
-        if self.members.initial_state.begins_saving(self.apply.queue.takes_snapshots()) {
-            self.out.apply.push(ApplyWork::Snapshot);
-        }
-        if !self.members.initial_state.is_being_saved() {
-            self.become_member(initial);
-        }
-    }
-
-    /// From now on this disk can vote, in a cluster of these members. Without members it waits to be added.
-    pub(crate) fn become_member(&mut self, members: Membership) {
-        let Some(bootstrap) = self.members.bootstrap.take() else { return };
-        let (setup, outline) = bootstrap.into_setup(&members, self.cx.now);
-        if let Some(mark) = outline.snapshot.clone() {
-            self.effects.write(Op::SnapshotMark(mark));
-        }
-        match E::recover(setup, &outline) {
-            Ok(engine) => self.engine = engine,
-            Err(error) => return self.stop(error.to_string()),
-        }
-        if self.cx.is_hosted {
-            self.engine.hasten_election(self.cx.now, false);
-        }
-        if self.members.initial_state.is_saved() && members.contains(self.cx.identity.node) {
-            self.apply.queue.begins_with_a_state();
-        }
-        let node = self.cx.identity.node.0;
-        if members.voters().is_empty() {
-            tracing::info!(node, "joins a cluster that is bootstrapped already");
-        } else {
-            tracing::info!(node, "all initial members are known: the cluster is bootstrapped");
-        }
-        self.members.removal.begin(members.clone());
-        self.members.initial_state.begin_with(members.clone());
-        self.out.apply.push(ApplyWork::Bootstrapped(members));
-        self.step(Event::Applied(self.apply.queue.applied()));
-    }
-
     /// Finds out whether this node was removed. If so, no request waits for a leader.
     #[cold]
     pub(crate) fn check_removal(&mut self) {
@@ -121,7 +65,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             versions.greet_all(in_force, &mut self.cx);
         }
         if let Some(version) = versions.exchange(in_force, is_bootstrapping, &mut self.cx) {
-            let body = version.agreement();
+            let body = version.agreement(Origin::proposed_id(&self.cx.identity));
             self.requests.proposals.push_unawaited(self.cx.now, Unawaited::Agreement, body);
         }
     }

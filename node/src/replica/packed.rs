@@ -7,6 +7,7 @@ use std::sync::Arc;
 use consensus_api::{Effects, Engine, Generation, Identity, Index, Time, WriteSeq};
 
 use crate::options::Options;
+use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::PackedApply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
@@ -22,6 +23,7 @@ use crate::replica::{Buffers, Replica};
 pub(crate) struct PackedReplica<E> {
     engine: E,
     identity: Identity,
+    origin: StoredOrigin,
     options: Arc<Options>,
     activity: Activity,
     is_hosted: bool,
@@ -58,10 +60,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             buffers: _,
             out: _,
         } = self;
-        let Context { identity, options, activity, is_hosted, is_thrifty, led, notes, .. } = cx;
+        let Context { identity, origin, options, activity, is_hosted, is_thrifty, led, notes, .. } = cx;
         PackedReplica {
             engine,
             identity,
+            origin,
             options,
             activity,
             is_hosted,
@@ -88,6 +91,7 @@ impl<E: Engine> PackedReplica<E> {
         let Self {
             engine,
             identity,
+            origin,
             options,
             activity,
             is_hosted,
@@ -118,7 +122,7 @@ impl<E: Engine> PackedReplica<E> {
                 is_thrifty,
                 led,
                 notes: notes.map(|notes| *notes).unwrap_or_default(),
-                ..Context::new(identity, options, (E::CAPABILITIES, engine.standing()), now)
+                ..Context::new((identity, origin), options, (E::CAPABILITIES, engine.standing()), now)
             },
             engine,
         }

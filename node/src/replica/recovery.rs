@@ -1,11 +1,12 @@
 //! How a replica begins: from what its storage holds and the newest snapshot.
 
 use consensus_api::{
-    Effects, Engine, Event, Identity, Index, LogSummary, Membership, NodeId, Op, Recovered, Setup,
-    SnapshotMark, StartError, Time, WriteSeq,
+    Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Recovered,
+    Setup, SnapshotMark, StartError, Time, WriteSeq,
 };
 
 use crate::options::Options;
+use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
 use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::context::Context;
@@ -39,7 +40,7 @@ pub struct Start<O> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// A replica in the state that its storage holds.
+    /// A replica in the state that its storage holds. Call [`attach`](Self::attach) next.
     ///
     /// # Errors
     /// [`StartError`] when the log and the snapshot, or the options, do not fit together.
@@ -58,12 +59,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let (node, timing, flow, mut effects) = (identity.node, options.timing, options.flow, Effects::new());
         let setup =
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
-        let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref()).map(Box::new);
+        let origin = StoredOrigin::recover(&mut outline, node)?;
+        begin_behind_snapshot(&mut outline, snapshot.as_ref(), &mut effects);
+        let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref());
+        let bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         match &bootstrap {
-            Some(bootstrap) => {
-                outline = bootstrap.outline().clone();
-                begin_behind_state(&outline, &mut effects);
-            }
+            Some(bootstrap) => outline = bootstrap.outline().clone(),
             None => begin(&mut outline, &initial_members, &mut effects),
         }
         note_membership(&outline, &initial_members, &mut notes);
@@ -83,24 +84,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new(identity, options.into(), (E::CAPABILITIES, engine.standing()), now)
+                ..Context::new((identity, origin), options.into(), (E::CAPABILITIES, engine.standing()), now)
             },
             engine,
             effects,
         };
         notes.into_iter().for_each(|note| replica.note(note));
-        if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
-            // The snapshot was complete, but the node stopped before the log recorded it.
-            replica.step(Event::SnapshotReceived { from: node, mark: mark.clone() });
-            replica.out.apply.clear(); // the state machine holds it already
-            // An engine ignores that if it knows of later commits. But the first snapshot may hold a state that no entry does.
-            if marked == Index::ZERO && mark.index <= replica.cx.standing.commit {
-                replica.step(Event::SnapshotTaken { mark, keep_from: SECOND_ENTRY });
-            }
+        if let Some(mark) = snapshot {
+            replica.continue_from(mark, marked);
         }
         replica.step(Event::Applied(restored));
-        replica.continue_bootstrap();
+        replica.store_origin();
         Ok(replica)
+    }
+
+    /// Adapts the log to the newest snapshot. `marked` is the last entry in a snapshot according to the log.
+    fn continue_from(&mut self, mark: SnapshotMark, marked: Index) {
+        if mark.index > marked {
+            // The snapshot was complete, but the node stopped before the log recorded it.
+            self.step(Event::SnapshotReceived { from: self.cx.identity.node, mark: mark.clone() });
+            self.out.apply.clear(); // the state machine holds it already
+        }
+        // A cluster that began without an origin may have a state that is in the snapshot and in no entry.
+        let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
+        let covers_first_entry = (Index(1)..=self.cx.standing.commit).contains(&mark.index);
+        if !is_described && covers_first_entry && self.log.compacted == Index::ZERO {
+            self.step(Event::SnapshotTaken { mark, keep_from: SECOND_ENTRY });
+        }
     }
 }
 
@@ -113,12 +123,20 @@ fn begin<M>(outline: &mut LogSummary, initial_members: &Membership, effects: &mu
     }
 }
 
-/// A cluster that begins with a state: its snapshot replaces the first entries, and the log records that.
-fn begin_behind_state<M>(outline: &LogSummary, effects: &mut Effects<M>) {
-    if let Some(mark) = outline.snapshot.clone().filter(|mark| mark.index > Index::ZERO) {
-        let (upto, generation) = (mark.index, mark.generation);
-        effects.write(Op::SnapshotMark(mark));
-        effects.write(Op::Compact { upto, generation });
+/// The snapshot of an initial state was complete, but the node stopped before its log began behind that snapshot.
+fn begin_behind_snapshot<M>(
+    outline: &mut LogSummary,
+    snapshot: Option<&SnapshotMark>,
+    effects: &mut Effects<M>,
+) {
+    let is_initial = |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
+    if let Some(mark) = snapshot.filter(is_initial).filter(|_| *outline == LogSummary::default()) {
+        for op in
+            [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
+        {
+            outline.replay(&op);
+            effects.write(op);
+        }
     }
 }
 

@@ -65,7 +65,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.requests.is_idle()
             && self.has_applied_all()
             && self.stopped.is_none()
-            && !self.apply.holds_first_snapshot()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
             && self.cx.surplus.is_idle()
@@ -95,7 +94,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Tells members apart whose programs differ in what they can read.
     pub(crate) fn program(&self) -> u32 {
-        self.members.versions.forms.own_digest() ^ self.members.versions.own.machine
+        let versions = &self.members.versions;
+        versions.forms.own_digest() ^ versions.own.machine ^ versions.own.core.reverse_bits()
     }
 
     /// Tells all members what this program reads, unless it has.

@@ -24,7 +24,6 @@ use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::replica::Replica;
-use crate::start::given_state;
 use crate::start::hosting::Hosting;
 
 /// The parts of a node. Log and snapshots are recovered, and the transport carries frames.
@@ -65,12 +64,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             }
             None => replica.set_command_form(S::Command::form()),
         }
-        if replica.counts_given_state()
-            && let Some(given) = given_state::summary(applier.machine())
-        {
-            replica.set_given_state(given);
-        }
-        let identity = replica.identity().clone();
+        let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
         let post = hosting.as_ref().map(|hosting| &hosting.claim.0);
         let group = post.map(|post| post.group);
         let (budget, requests, receiver) =
@@ -94,7 +88,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             meter: Meter::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());
-        let whose = (&identity, group.unwrap_or(GroupId::ZERO));
+        let whose = (&identity, group.unwrap_or(GroupId::ZERO), origin);
         Ok(Node::new(Shared::new(whose, requests, budget, status, &options, kept)))
     }
 }

@@ -6,21 +6,20 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use consensus_api::{
-    Clock, ClusterName, Engine, Failure, Identity, Incarnation, Index, LogStorage, LogSummary, Membership,
-    NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine, StoreId, Transport,
+    Clock, ClusterName, Engine, Identity, Incarnation, Index, LogStorage, LogSummary, Membership, NodeId,
+    SnapshotStorage, StartError, StateMachine, StoreId, Transport,
 };
 use tokio::runtime::Handle;
 
 use crate::applier::Applier;
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::placement::Placement;
-use crate::applier::worker::restore;
 use crate::handle::Node;
 use crate::options::{ApplyOn, NodeConfig, Options};
 use crate::replica::{Replica, Start};
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
-use crate::start::given_state;
+use crate::start::first_state::{restore_newest, save_initial_state};
 use crate::start::hosting::Hosting;
 use crate::system_clock::SystemClock;
 
@@ -28,7 +27,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Begins a node: the cluster's name, the node's own id, the ids of all initial members (itself included), and its state machine.
     /// Storage and transport are still to be given.
     ///
-    /// A new cluster begins with the state of the machine, such as a backup: give all initial members the same. Afterwards the log counts.
+    /// A new cluster begins with the state of the machine, such as a backup: give all initial members the same state. They
+    /// compare a digest of it, and store it as a snapshot before they vote. Later members receive that snapshot.
     #[doc(alias = "bootstrap")]
     pub fn builder(
         cluster: impl Into<String>,
@@ -291,13 +291,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let mut applier =
             Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
-        let mut snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
-        let bootstraps_alone = is_sole_founder && !recovered.is_substitute;
-        if bootstraps_alone && recovered.outline == LogSummary::default() {
-            let begins = (&initial_members, &mut recovered.outline);
-            snapshot = given_state::keep(&mut applier, &*snapshots, snapshot, begins, &fallback)
-                .map_err(|failure| no_first_snapshot(node, &failure))?;
-        }
+        let snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
         let start = Start {
             identity: identity.clone(),
             founders: initial_members,
@@ -309,10 +303,10 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         };
         let mut replica =
             Replica::<E, _, _>::recover_as(start, recovered, group.is_some_and(|group| group != 0))?;
-        replica.set_machine_version(applier.runs().machine);
         replica.set_thrifty(thrifty);
-        replica.version_agreed(applier.cluster_version());
         check_own(node, own, replica.standing().last)?;
+        replica.attach(&mut applier, snapshots.is_available())?;
+        save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
         transport.attach(&identity)?;
         replica.advertise(transport.advertised_address());
         let parts =
@@ -347,28 +341,6 @@ pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membersh
         );
     }
     Ok(initial_members)
-}
-
-fn no_first_snapshot(node: NodeId, failure: &Failure) -> StartError {
-    let problem = format!("the state that the cluster is to begin with cannot be kept: {failure}");
-    StartError::Log { node, problem }
-}
-
-fn restore_newest<S: StateMachine>(
-    applier: &mut Applier<S>,
-    snapshots: &dyn SnapshotStorage,
-    node: NodeId,
-    fallback: &FallbackRuntime,
-) -> Result<Option<SnapshotMark>, StartError> {
-    let unanswered = |failure: Failure| StartError::Log { node, problem: failure.0 };
-    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(unanswered)?? else { return Ok(None) };
-    let mark = newest.mark().clone();
-    let problem = |failure: Failure| StartError::Log {
-        node,
-        problem: format!("the snapshot of entry {} cannot be restored: {failure}", mark.index),
-    };
-    restore(applier, snapshots, &mark, fallback).map_err(problem)?;
-    Ok(Some(mark))
 }
 
 pub(crate) fn draw() -> Result<u64, StartError> {

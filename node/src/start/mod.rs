@@ -4,7 +4,7 @@ pub(crate) mod assembly;
 pub(crate) mod builder;
 pub(crate) mod change_engine;
 pub(crate) mod choice;
-pub(crate) mod given_state;
+mod first_state;
 pub(crate) mod hosting;
 pub(crate) mod restore_backup;
 pub(crate) mod unsafe_recovery;

@@ -22,6 +22,8 @@ use crate::applier::block_on::{WriteSnapshot, beside, block_on};
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::worker::restore;
 use crate::message::admin_request::on_any_disk;
+use crate::origin::SharedOrigin;
+use crate::origin::hard_state::StoredOrigin;
 use crate::start::builder::{check_members, check_own};
 use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
 
@@ -31,6 +33,7 @@ use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
 pub struct UnsafeRecovery<E, L> {
     log: L,
     cluster: ClusterName,
+    origin: SharedOrigin,
     node: NodeId,
     store: StoreId,
     snapshot: Option<SnapshotMark>,
@@ -67,7 +70,8 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     }
 
     async fn read(name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
-        let recovered = log.attach(&identity(&name, node, E::NAME))?;
+        let mut recovered = log.attach(&identity(&name, node, E::NAME))?;
+        let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
         let snapshot = log.snapshots().latest().await?.map(|newest| newest.mark().clone());
         let outline = &recovered.outline;
         let covered = snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
@@ -94,6 +98,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         Ok(Self {
             log,
             cluster: name,
+            origin,
             node,
             store,
             snapshot,
@@ -161,12 +166,13 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
         let found = move || {
             block_on(attach_empty::<E>(&name, node, &mut new))?;
-            let applier = held.state(machine)?;
+            let mut applier = held.state(machine)?;
             let point = applier.snapshot().map_err(|failure| refuse(held.node, failure.0))?;
             let (_owner, owned) = watch::channel(());
             let mut copy = WriteSnapshot::new(block_on(new.snapshots().begin(&mark))?, owned);
             point.write_to(&mut copy).map_err(|error| refuse(node, format!("its snapshot: {error}")))?;
             copy.finish()?;
+            applier.leave_cluster().map_err(|failure| refuse(held.node, failure.0))?;
             block_on(begin_with(&mut new, mark))?;
             Ok(applier.into_machine())
         };
@@ -191,6 +197,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     fn held(&self) -> Held<L::Reader> {
         Held {
             node: self.node,
+            origin: self.origin.clone(),
             last: self.last,
             membership: self.membership.clone(),
             snapshot: self.snapshot.clone(),
@@ -225,6 +232,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 /// The content of a survivor's log, for a thread of its own.
 struct Held<R> {
     node: NodeId,
+    origin: SharedOrigin,
     last: Index,
     membership: Membership,
     snapshot: Option<SnapshotMark>,
@@ -238,6 +246,8 @@ impl<R: LogReader> Held<R> {
         let problem = |failure: Failure| refuse(self.node, failure.0);
         check_own(self.node, machine.applied(), self.last)?;
         let mut applier = Applier::new(machine, self.membership.clone());
+        // The IDs of the sessions in the log depend on the origin.
+        applier.share_origin(&self.origin).map_err(problem)?;
         if let Some(mark) = &self.snapshot {
             restore(&mut applier, &*self.snapshots, mark, &FallbackRuntime::not_needed()).map_err(problem)?;
         }

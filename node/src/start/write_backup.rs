@@ -28,7 +28,7 @@ pub fn write_backup<S: StateMachine>(
     machine: &S,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let version = ClusterVersion::with_machine(machine.machine_version());
+    let version = ClusterVersion { machine: machine.machine_version(), ..ClusterVersion::default() };
     let write_state = |out: &mut dyn Write| {
         SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
         Sessions::new(&Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;

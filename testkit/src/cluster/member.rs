@@ -165,8 +165,7 @@ impl<E: Engine> Member<E> {
             engine: self.engine.clone(),
         };
         let mut replica = Replica::recover(start, recovered).map_err(|error| wrong(error.to_string()))?;
-        replica.set_machine_version(version);
-        replica.version_agreed(applier.cluster_version());
+        replica.attach(&mut applier, true).map_err(|error| wrong(error.to_string()))?;
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
             standing: replica.standing(),
@@ -209,7 +208,7 @@ impl<E: Engine> Member<E> {
             flow: self.options.flow,
             options: self.engine.clone(),
         };
-        E::recover(setup, outline).ok()
+        E::recover(setup, &node::outline_of_engine(outline)?).ok()
     }
 
     /// The store it runs on, while it runs.

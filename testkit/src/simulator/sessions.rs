@@ -35,7 +35,10 @@ impl<E: Engine> Simulation<E> {
         let idle_max_ms = self.chances.session.between(500, 60_000);
         let mut command = BytesMut::new();
         let op = match request.session {
-            None => SessionOp::Open { idle_max_ms },
+            None => {
+                command.extend_from_slice(node::UNIQUE_SESSION);
+                SessionOp::Open { idle_max_ms }
+            }
             Some(session) => {
                 let encoded = (ticket, Vec::<u8>::new()).encode(&mut command);
                 encoded.map_err(|error| Violation { property: "commands encode", what: error.0 })?;

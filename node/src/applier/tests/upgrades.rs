@@ -48,7 +48,7 @@ fn adding(index: u64, add: u8) -> Entry {
 }
 
 fn agreeing(index: u64, machine: u32) -> Entry {
-    let body = ClusterVersion::with_machine(machine).agreement();
+    let body = ClusterVersion::with_machine(machine).agreement(ClusterId([1; 16]));
     Entry {
         index: Index(index),
         ..Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body)
@@ -88,7 +88,7 @@ fn a_member_that_is_too_old_is_refused_before_anything_that_it_cannot_read() {
 struct Careless(Vec<u8>);
 
 impl Snapshot for Careless {
-    fn write_to(self, out: &mut dyn Write) -> std::io::Result<()> {
+    fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.0)
     }
 }

@@ -116,6 +116,7 @@ fn others() -> Vec<(PeerMessage<Sound>, &'static str)> {
         ),
         (PeerMessage::ChunkTaken { index, offset: 6 }, "07 0500000000000000 0600000000000000"),
         (PeerMessage::StoreQuery, "0a"),
+        (PeerMessage::Hello, "0b 68656c6c6f206f6620636c7573746572 02 00000000000000000000000000000000"),
         (PeerMessage::Readmit { lost: StoreId(9) }, "0e 09000000000000000000000000000000"),
         (PeerMessage::SnapshotDelegated { to: node, least: index }, "0c 0500000000000000 0500000000000000"),
         (progress(TransferProgress::UnderWay), "0d 0500000000000000 01 0000000000000000"),

@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{MessageError, StoreId};
 
 use crate::cluster_version::ClusterVersion;
+use crate::message::given_state::GivenState;
 use crate::message::peer_message::PeerMessage;
 
 /// The ids of disks are random, so no disk has this one.
@@ -13,6 +14,23 @@ pub(crate) const VERSION_MARK: StoreId = StoreId(u128::from_le_bytes(*b"version 
 /// Nor this one.
 pub(crate) const GIVEN_STATE_MARK: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
 
+/// The mark of a message whose only content is its attachment, a hello.
+pub(crate) const HELLO_MARK: StoreId = StoreId(u128::from_le_bytes(*b"hello of cluster"));
+
+/// The body of a verdict, which versions before 0.1.2 expect behind the mark.
+const PADDING: [u8; 17] = [2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+pub(crate) fn put_hello(out: &mut BytesMut) {
+    out.put_u128_le(HELLO_MARK.0);
+    out.put_slice(&PADDING);
+}
+
+pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+    let mut padding = [0; PADDING.len()];
+    from.try_copy_to_slice(&mut padding)?;
+    if padding == PADDING { Ok(PeerMessage::Hello) } else { Err(MessageError("an unknown hello")) }
+}
+
 /// 8 bytes for the version, 1 for `asks`, 3 that are 0, and 4 for the [digest](consensus_api::Form::digest) of the form of commands.
 pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, form: u32) {
     out.put_u128_le(VERSION_MARK.0);
@@ -20,15 +38,6 @@ pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, form:
     version.encode(out);
     out.put_u32_le(u32::from(asks));
     out.put_u32_le(form);
-}
-
-/// The state that an initial member was given, as far as it can be compared: two that hold the same in another order look alike.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct GivenState {
-    /// The length of its snapshot.
-    pub(crate) bytes: u64,
-    /// The sum of a number for each byte of that.
-    pub(crate) sum: u64,
 }
 
 pub(crate) fn put_state(out: &mut BytesMut, state: GivenState) {

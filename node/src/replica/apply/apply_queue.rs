@@ -45,13 +45,15 @@ pub(crate) struct ApplyQueue {
     bytes_total: u64,
 }
 
-/// The state that a cluster began with is in no entry, so a member that got only the log would lack it.
+/// A cluster that began with a version before 0.1.2 may have a state that is in no entry. A member that got only the log would lack it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FirstSnapshot {
     /// It has replaced the first entry, or the cluster began without a state.
     Unneeded,
-    /// It is taken at once; if that fails, the next one follows the policy.
-    Missing { at_once: bool },
+    /// It is taken as soon as the state machine has got this entry.
+    DueAfter(Index),
+    /// It is being taken. If that fails, the next snapshot follows the policy.
+    Begun,
 }
 
 /// Behind the first snapshot the log keeps nothing before this. A member without a log is then sent the snapshot.
@@ -243,8 +245,7 @@ impl ApplyQueue {
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
         let says_policy =
             snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
-        let is_urgent = self.first_snapshot == FirstSnapshot::Missing { at_once: true };
-        let is_needed = is_urgent && self.takes_snapshots() && self.next >= SECOND_ENTRY;
+        let is_needed = matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting
             && (self.wanted || says_policy || is_needed || self.compaction == Compaction::Wanted)
     }
@@ -261,12 +262,12 @@ impl ApplyQueue {
 
     /// Whether the log still begins with its first entry, though the state holds data that no entry does.
     pub(crate) fn lacks_first_snapshot(&self) -> bool {
-        self.first_snapshot != FirstSnapshot::Unneeded && self.takes_snapshots()
+        self.first_snapshot != FirstSnapshot::Unneeded
     }
 
-    /// The state machine began with a given state, not an empty one. The first snapshot is taken at once.
-    pub(crate) const fn begins_with_a_state(&mut self) {
-        self.first_snapshot = FirstSnapshot::Missing { at_once: true };
+    /// Has a snapshot replace entry 1, whatever the policy says, as soon as the state machine has got entry `after`.
+    pub(crate) fn replace_first_entry(&mut self, after: Index) {
+        self.first_snapshot = FirstSnapshot::DueAfter(after.max(Index(1)));
     }
 
     /// Whether a snapshot is due. It then counts as being taken.
@@ -276,8 +277,8 @@ impl ApplyQueue {
             self.snapshotting = true;
             self.compaction =
                 if self.compaction == Compaction::Wanted { Compaction::Begun } else { Compaction::ByPolicy };
-            if let FirstSnapshot::Missing { at_once } = &mut self.first_snapshot {
-                *at_once = false;
+            if matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index) {
+                self.first_snapshot = FirstSnapshot::Begun;
             }
             self.bytes_since = 0;
             self.entries_since = 0;
@@ -296,7 +297,7 @@ impl ApplyQueue {
         let tail = self.tail_from(index, needed);
         match std::mem::replace(&mut self.first_snapshot, FirstSnapshot::Unneeded) {
             FirstSnapshot::Unneeded => tail,
-            FirstSnapshot::Missing { .. } => tail.max(SECOND_ENTRY),
+            FirstSnapshot::DueAfter(_) | FirstSnapshot::Begun => tail.max(SECOND_ENTRY),
         }
     }
 

@@ -33,11 +33,6 @@ impl Apply {
         }
     }
 
-    /// Whether the first snapshot is taken, and has yet to replace the first entry.
-    pub(crate) fn holds_first_snapshot(&self) -> bool {
-        self.retention.kept_behind.is_some() && self.queue.lacks_first_snapshot()
-    }
-
     pub(crate) fn pack(self) -> PackedApply {
         let Self { queue, snapshot, waiters: _, retention } = self;
         PackedApply {

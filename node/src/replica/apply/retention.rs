@@ -22,8 +22,6 @@ pub(crate) struct LogRetention {
     behind: BTreeMap<NodeId, Behind>,
     /// The snapshot behind which more log is kept than usual.
     pub(crate) kept_behind: Option<SnapshotMark>,
-    /// When the first snapshot may replace the first entry.
-    first_due: Time,
 }
 
 #[derive(Debug)]
@@ -36,27 +34,12 @@ struct Behind {
 
 impl LogRetention {
     pub(crate) const fn new(patience: Duration) -> Self {
-        Self { patience, behind: BTreeMap::new(), kept_behind: None, first_due: Time::MAX }
+        Self { patience, behind: BTreeMap::new(), kept_behind: None }
     }
 
     /// Whether no member is known to lag, and no log is kept for one.
     pub(crate) fn is_empty(&self) -> bool {
         self.behind.is_empty() && self.kept_behind.is_none()
-    }
-
-    /// Returns the first snapshot only after `delay`; a second one ends the wait. Without the delay, an initial member that lags by a
-    /// moment would be sent a snapshot, and could not answer the commands in it.
-    pub(crate) fn hold_first(
-        &mut self,
-        now: Time,
-        new: Option<SnapshotMark>,
-        delay: Duration,
-    ) -> Option<SnapshotMark> {
-        if self.kept_behind.is_some() {
-            return new.or_else(|| self.kept_behind.take_if(|_| now >= self.first_due));
-        }
-        (self.kept_behind, self.first_due) = (new, now + delay);
-        None
     }
 
     /// This member will need everything from `next` on.
@@ -118,17 +101,6 @@ mod tests {
         let later = now + PATIENCE;
         retention.sent(later, &sent(30, 31), Index(40));
         assert_eq!(retention.needed(later), Index(32), "what was so long ago counts no more");
-    }
-
-    #[test]
-    fn the_first_snapshot_is_held_back_for_a_while_or_until_the_second() {
-        let mark = |index| Some(SnapshotMark { index: Index(index), ..SnapshotMark::default() });
-        for (at, new, trimmed) in [(PATIENCE, None, mark(1)), (PATIENCE / 2, mark(9), mark(9))] {
-            let mut retention = LogRetention::new(PATIENCE);
-            assert_eq!(retention.hold_first(Time::ZERO, mark(1), PATIENCE), None);
-            assert_eq!(retention.hold_first(Time::ZERO + PATIENCE / 2, None, PATIENCE), None);
-            assert_eq!(retention.hold_first(Time::ZERO + at, new, PATIENCE), trimmed);
-        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use self::disk_space::DiskSpace;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
 use crate::options::Options;
+use crate::origin::hard_state::StoredOrigin;
 
 #[derive(Debug)]
 pub(crate) struct LogState<M> {
@@ -41,9 +42,10 @@ impl<M> LogState<M> {
         }
     }
 
-    /// Queues what the engine has written to its log.
-    pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>) {
+    /// Queues what the engine has written to its log. The origin is added to the hard state.
+    pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
         let Some((seq, batch)) = effects.take_batch() else { return };
+        let mut has_hard_state = false;
         for op in batch.ops() {
             match op {
                 Op::Put(entry) => {
@@ -62,10 +64,11 @@ impl<M> LogState<M> {
                     self.compacted = self.compacted.max(*upto);
                     self.cache.compact(*upto);
                 }
-                Op::HardState(_) | Op::SnapshotMark(_) | Op::Watermark(_) => {}
+                Op::HardState(_) => has_hard_state = true,
+                Op::SnapshotMark(_) | Op::Watermark(_) => {}
             }
         }
-        self.writes.queue(seq, batch);
+        self.writes.queue(seq, if has_hard_state { origin.add_to(batch) } else { batch });
     }
 
     /// The last entry that is committed and on this node's disk.
@@ -100,7 +103,7 @@ mod tests {
         let mut effects = Effects::<()>::new();
         for index in [1, 2] {
             effects.write(Op::Put(Entry::noop(Generation::ZERO, Index(index))));
-            log.take_writes(&mut effects);
+            log.take_writes(&mut effects, &mut StoredOrigin::default());
         }
         log.commit = Index(2);
         assert_eq!(log.durable_commit(), Index::ZERO);

@@ -3,9 +3,10 @@
 pub(crate) mod admin_dedup;
 pub(crate) mod admin_requests;
 pub(crate) mod bootstrap;
-pub(crate) mod initial_state;
+pub(crate) mod handshake;
 pub(crate) mod readmission;
 pub(crate) mod removal;
+pub(crate) mod state_before_log;
 pub(crate) mod steady;
 pub(crate) mod stores;
 pub(crate) mod transport_peers;
@@ -15,8 +16,9 @@ use consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark, Time
 
 use self::admin_requests::AdminRequests;
 use self::bootstrap::Bootstrap;
-use self::initial_state::InitialState;
+use self::handshake::Handshakes;
 use self::removal::RemovalDetector;
+use self::state_before_log::StateBeforeLog;
 use self::stores::StoreGuard;
 use self::transport_peers::TransportPeers;
 use self::versions::Versions;
@@ -31,7 +33,8 @@ pub(crate) struct Members<O> {
     pub(crate) peers: TransportPeers,
     pub(crate) stores: StoreGuard,
     pub(crate) removal: RemovalDetector,
-    pub(crate) initial_state: InitialState,
+    pub(crate) before_log: StateBeforeLog,
+    handshakes: Handshakes,
     /// Set until this disk can vote. Until then the engine may be read, but gets no events.
     pub(crate) bootstrap: Option<Box<Bootstrap<O>>>,
     pub(crate) versions: Versions,
@@ -49,7 +52,8 @@ impl<O> Members<O> {
             peers: transport_peers(options, outline),
             stores: StoreGuard::new(is_substitute),
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
-            initial_state: InitialState::recover(identity.node, snapshot, outline.snapshot.as_ref()),
+            before_log: StateBeforeLog::recover(snapshot, outline.snapshot.as_ref()),
+            handshakes: Handshakes::default(),
             bootstrap,
             versions: Versions::new(),
         }
@@ -64,12 +68,13 @@ impl<O> Members<O> {
     }
 
     pub(crate) fn pack(self) -> PackedMembers {
-        let Self { admin, peers, stores, removal, initial_state, bootstrap: _, versions } = self;
+        let Self { admin, peers, stores, removal, before_log, mut handshakes, bootstrap: _, versions } = self;
+        handshakes.retain(|peer| removal.members_as_of().1.store(peer).is_none());
         let known = peers.known.clone();
         let (peers, stores) =
             ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));
         let admin = (!admin.is_blank()).then(|| Box::new(admin));
-        PackedMembers { admin, peers, known, stores, removal, initial_state, versions }
+        PackedMembers { admin, peers, known, stores, removal, before_log, handshakes, versions }
     }
 
     /// A member reports its version and the digest of its form, and may ask for this one's.
@@ -80,6 +85,9 @@ impl<O> Members<O> {
         cx: &mut Context,
     ) {
         self.peers.records.version_received(from);
+        if cx.origin.get().is_some() && !told.0.has_cluster_ids() {
+            cx.note(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
+        }
         if self.versions.hear(from, told, cx) {
             self.peers.discovery.ask(cx.now);
         }
@@ -93,19 +101,20 @@ pub(crate) struct PackedMembers {
     known: Membership,
     stores: Option<Box<StoreGuard>>,
     removal: RemovalDetector,
-    initial_state: InitialState,
+    before_log: StateBeforeLog,
+    handshakes: Handshakes,
     versions: Versions,
 }
 
 impl PackedMembers {
     pub(crate) fn unpack<O>(self, options: &Options) -> Members<O> {
-        let Self { admin, peers, known, stores, removal, initial_state, versions } = self;
+        let Self { admin, peers, known, stores, removal, before_log, handshakes, versions } = self;
         let mut peers =
             peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
         peers.known = known;
         let stores = stores.map(|stores| *stores).unwrap_or_default();
         let admin = admin.map_or_else(AdminRequests::new, |admin| *admin);
-        Members { admin, peers, stores, removal, initial_state, bootstrap: None, versions }
+        Members { admin, peers, stores, removal, before_log, handshakes, bootstrap: None, versions }
     }
 }
 

@@ -13,6 +13,7 @@ use consensus_api::{Index, Membership, NodeId, StoreId};
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
+use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Action;
 use crate::status::StoreRefusal;
 
@@ -56,7 +57,7 @@ impl StoreGuard {
     }
 }
 
-impl<O> Members<O> {
+impl<O: Clone> Members<O> {
     /// Disks that send as members for which other disks are recorded. This node's own may be among them.
     pub(crate) fn refused_stores(&self, in_force: &Membership, cx: &Context) -> Vec<StoreRefusal> {
         let own = self.stores.own.iter().filter(|_| !cx.is_listed_in(in_force));
@@ -79,12 +80,39 @@ impl<O> Members<O> {
             return true;
         }
         let verdict = StoreVerdict::KnownBy(known);
-        cx.send(from, PeerMessage::StoreVerdict { asked: store, verdict });
+        self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
         let refusal = StoreRefusal { node: from, known, found: store };
         if self.stores.refused.insert(from, refusal) != Some(refusal) {
             cx.note(refusal.to_string());
         }
         false
+    }
+
+    /// A node reports what it knows of this disk, which is not bootstrapping a cluster.
+    pub(crate) fn verdict_for_member(
+        &mut self,
+        (from, store): (NodeId, StoreId),
+        (verdict, relation): (StoreVerdict, Relation),
+        in_force: &Membership,
+        cx: &mut Context,
+    ) {
+        // An empty node has no cluster yet, and has to learn that its disk is refused.
+        let is_empty = in_force.members().next().is_none();
+        match (verdict, relation) {
+            (_, Relation::OtherCluster) => drop(self.stores.refused.remove(&from)),
+            (StoreVerdict::KnownBy(known), _)
+                if !verdict.accepts(cx.identity.store) && (is_empty || relation == Relation::SameCluster) =>
+            {
+                self.is_refused((from, store), known, in_force, cx);
+            }
+            (StoreVerdict::KnownSince { as_of }, Relation::SameCluster) => {
+                self.store_recorded_since((from, store), as_of, in_force, cx);
+            }
+            (StoreVerdict::Unknown { as_of }, Relation::SameCluster) => {
+                self.removal.reported_unknown(from, as_of, cx)
+            }
+            _ => {}
+        }
     }
 
     /// Whether `store` is the member's disk as of an entry that this node has not reached, and `known` the one it had until there.
@@ -127,7 +155,7 @@ impl<O> Members<O> {
         let (as_of, members) = self.removal.members_as_of();
         if cx.is_listed_in(members) {
             let verdict = StoreVerdict::KnownSince { as_of };
-            return cx.send(by, PeerMessage::StoreVerdict { asked, verdict });
+            return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
         // The entry that lists this disk may never be committed. Then the current leader has to be asked to record it.
         let returns = self.stores.is_substitute && cx.can.membership_change && known != StoreId::default();
@@ -147,7 +175,9 @@ impl<O> Members<O> {
             cx.note(format!("node {by} reports: {refusal}"));
         }
     }
+}
 
+impl<O> Members<O> {
     /// Whether the engine may act by itself. Not while another disk is recorded for this node: then it learns what is decided, but is no
     /// candidate.
     pub(crate) fn may_act(&self, in_force: &Membership, cx: &Context) -> bool {

@@ -1,0 +1,328 @@
+//! [`digest`]: a SHA-256 digest of a serde value that does not depend on hash order.
+
+use std::any::type_name;
+use std::fmt::Display;
+
+use serde::ser::{self, Serialize};
+use sha2::{Digest, Sha256};
+
+/// The digest of a value. The order of a map's entries and of a `HashSet`'s items has no effect. Every other difference has.
+pub(crate) fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
+    let mut hasher = Hasher::default();
+    hasher.value(value)?;
+    Ok(hasher.sha.finalize().into())
+}
+
+/// The error of a value's `Serialize` implementation.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unserializable(String);
+
+impl ser::Error for Unserializable {
+    fn custom<T: Display>(message: T) -> Self {
+        Self(message.to_string())
+    }
+}
+
+type Hashed = Result<(), Unserializable>;
+
+/// Separates the parts of a value, so that different values give different input to the hash function.
+#[derive(Clone, Copy)]
+enum Tag {
+    None,
+    Some,
+    Variant,
+    Item,
+    Field,
+    End,
+}
+
+#[derive(Default)]
+struct Hasher {
+    sha: Sha256,
+    /// The value that is being serialized is a hash set.
+    is_hash_set: bool,
+}
+
+impl Hasher {
+    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+        self.is_hash_set = is_hash_set::<T>();
+        value.serialize(self)
+    }
+
+    fn tag(&mut self, tag: Tag) {
+        self.sha.update([tag as u8]);
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.sha.update((bytes.len() as u64).to_le_bytes());
+        self.sha.update(bytes);
+    }
+
+    fn variant(&mut self, index: u32) {
+        self.tag(Tag::Variant);
+        self.sha.update(index.to_le_bytes());
+    }
+
+    fn parts(&mut self, is_ordered: bool) -> Parts<'_> {
+        Parts { whole: self, unordered: (!is_ordered).then(Box::default) }
+    }
+}
+
+/// Serde presents a set as a sequence, so only the name of its type shows that the order is arbitrary.
+fn is_hash_set<T: ?Sized>() -> bool {
+    type_name::<T>().split_once('<').is_some_and(|(outer, _)| outer.ends_with("HashSet"))
+}
+
+/// The items, fields or entries of a compound value.
+struct Parts<'a> {
+    whole: &'a mut Hasher,
+    unordered: Option<Box<Unordered>>,
+}
+
+/// The sum of the digests of all parts, which needs constant memory and is equal for every order.
+#[derive(Default)]
+struct Unordered {
+    sum: [u128; 2],
+    part: Hasher,
+}
+
+impl Parts<'_> {
+    fn hasher(&mut self) -> &mut Hasher {
+        self.unordered.as_mut().map_or(&mut *self.whole, |unordered| &mut unordered.part)
+    }
+
+    fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+        self.hasher().tag(Tag::Item);
+        self.hasher().value(value)
+    }
+
+    fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+        self.begin_part(value)?;
+        if let Some(unordered) = &mut self.unordered {
+            let digest: [u8; 32] = unordered.part.sha.finalize_reset().into();
+            for (sum, half) in unordered.sum.iter_mut().zip(digest.as_chunks().0) {
+                *sum = sum.wrapping_add(u128::from_le_bytes(*half));
+            }
+        }
+        Ok(())
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Hashed {
+        self.whole.tag(Tag::Field);
+        self.whole.bytes(name.as_bytes());
+        self.whole.value(value)
+    }
+
+    fn finish(self) {
+        self.whole.tag(Tag::End);
+        for half in self.unordered.iter().flat_map(|unordered| unordered.sum) {
+            self.whole.sha.update(half.to_le_bytes());
+        }
+    }
+}
+
+macro_rules! numbers {
+    ($($method:ident $type:ty),+) => {
+        $(fn $method(self, number: $type) -> Hashed {
+            self.sha.update(number.to_le_bytes());
+            Ok(())
+        })+
+    };
+}
+
+impl<'a> ser::Serializer for &'a mut Hasher {
+    type Ok = ();
+    type Error = Unserializable;
+    type SerializeSeq = Parts<'a>;
+    type SerializeTuple = Parts<'a>;
+    type SerializeTupleStruct = Parts<'a>;
+    type SerializeTupleVariant = Parts<'a>;
+    type SerializeMap = Parts<'a>;
+    type SerializeStruct = Parts<'a>;
+    type SerializeStructVariant = Parts<'a>;
+
+    numbers!(serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
+    numbers!(serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128);
+    numbers!(serialize_f32 f32, serialize_f64 f64);
+
+    fn serialize_bool(self, value: bool) -> Hashed {
+        self.serialize_u8(value.into())
+    }
+
+    fn serialize_char(self, value: char) -> Hashed {
+        self.serialize_u32(value.into())
+    }
+
+    fn serialize_str(self, value: &str) -> Hashed {
+        self.serialize_bytes(value.as_bytes())
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Hashed {
+        self.bytes(value);
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Hashed {
+        self.tag(Tag::None);
+        Ok(())
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hashed {
+        self.tag(Tag::Some);
+        self.value(value)
+    }
+
+    fn serialize_unit(self) -> Hashed {
+        Ok(())
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Hashed {
+        Ok(())
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, index: u32, _: &'static str) -> Hashed {
+        self.variant(index);
+        Ok(())
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Hashed {
+        self.value(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        index: u32,
+        _: &'static str,
+        value: &T,
+    ) -> Hashed {
+        self.variant(index);
+        self.value(value)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Unserializable> {
+        let is_ordered = !self.is_hash_set;
+        Ok(self.parts(is_ordered))
+    }
+
+    /// A set behind a pointer such as `Arc` is recognized only here.
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hashed {
+        let mut parts = self.parts(!is_hash_set::<I>());
+        items.into_iter().try_for_each(|item| parts.part(&item))?;
+        parts.finish();
+        Ok(())
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Unserializable> {
+        Ok(self.parts(true))
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Unserializable> {
+        Ok(self.parts(true))
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        index: u32,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Unserializable> {
+        self.variant(index);
+        Ok(self.parts(true))
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Unserializable> {
+        Ok(self.parts(false))
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Unserializable> {
+        Ok(self.parts(true))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        index: u32,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Unserializable> {
+        self.variant(index);
+        Ok(self.parts(true))
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! compound {
+    ($($trait:ident { $($method:ident($($name:ident)?) => $to:ident),+ })+) => {
+        $(impl ser::$trait for Parts<'_> {
+            type Ok = ();
+            type Error = Unserializable;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Hashed {
+                self.$to($($name,)? value)
+            })+
+
+            fn end(self) -> Hashed {
+                self.finish();
+                Ok(())
+            }
+        })+
+    };
+}
+
+compound! {
+    SerializeSeq { serialize_element() => part }
+    SerializeTuple { serialize_element() => part }
+    SerializeTupleStruct { serialize_field() => part }
+    SerializeTupleVariant { serialize_field() => part }
+    SerializeMap { serialize_key() => begin_part, serialize_value() => part }
+    SerializeStruct { serialize_field(name) => field }
+    SerializeStructVariant { serialize_field(name) => field }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, HashMap, HashSet};
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    type Nested = (Vec<Option<u8>>, BTreeMap<u8, Vec<u8>>, String);
+
+    #[test]
+    fn digest_of_hash_collections_in_any_order_is_equal() {
+        let state = || {
+            let set = || (0..100).collect::<HashSet<u32>>();
+            (Box::new(set()), (0..100).map(|key| (key, set())).collect::<HashMap<u32, _>>())
+        };
+        assert_eq!(digest(&state()).unwrap(), digest(&state()).unwrap());
+    }
+
+    #[test]
+    fn digest_of_the_same_bytes_in_another_order_differs() {
+        let accounts = |alice, bob| digest(&HashMap::from([("alice", alice), ("bob", bob)])).unwrap();
+        assert_ne!(accounts(7, 5), accounts(5, 7));
+        assert_ne!(digest(&vec![1, 2]).unwrap(), digest(&vec![2, 1]).unwrap());
+        let sets = |first, second| digest(&vec![HashSet::from([first]), HashSet::from([second])]).unwrap();
+        assert_ne!(sets(1, 2), sets(2, 1));
+    }
+
+    fn small() -> impl Strategy<Value = Nested> {
+        let bytes = prop::collection::vec(0..2_u8, 0..2);
+        let options = prop::collection::vec(prop::option::of(0..2_u8), 0..3);
+        (options, prop::collection::btree_map(0..2_u8, bytes, 0..2), "a?")
+    }
+
+    proptest! {
+        #[test]
+        fn digests_are_equal_exactly_when_values_are_equal(one in small(), other in small()) {
+            prop_assert_eq!(digest(&one).unwrap() == digest(&other).unwrap(), one == other);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! [`Hello`]: what a node tells a peer about its cluster.
+
+use bytes::{Buf, BufMut, BytesMut, TryGetError};
+
+use crate::message::attachment::Attachment;
+use crate::origin::initial_state::InitialState;
+use crate::origin::{Origin, get_option, put_option};
+
+/// The cluster of the sender. It is the attachment of the messages about stores. Versions before 0.1.2 ignore that attachment and send
+/// none, so a missing hello identifies them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Hello {
+    pub(crate) origin: Option<Origin>,
+    /// The state that the sender is about to bootstrap a cluster with.
+    pub(crate) initial: Option<InitialState>,
+    /// The sender holds no data of any cluster.
+    pub(crate) is_empty: bool,
+    /// All other initial members have answered the sender with a hello and with the same initial state.
+    pub(crate) is_ready: bool,
+}
+
+impl Hello {
+    pub(crate) fn attachment(&self) -> Attachment {
+        let mut out = BytesMut::new();
+        out.put_u8(u8::from(self.is_empty) | u8::from(self.is_ready) << 1);
+        put_option(self.origin.as_ref(), &mut out, Origin::encode);
+        put_option(self.initial.as_ref(), &mut out, InitialState::encode);
+        out.freeze().into()
+    }
+
+    /// `None` for an empty attachment. Later versions may append bytes.
+    pub(crate) fn of(attachment: Attachment) -> Result<Option<Self>, TryGetError> {
+        let from = &mut attachment.into_bytes();
+        let Ok(flags) = from.try_get_u8() else { return Ok(None) };
+        let (origin, initial) = (get_option(from, Origin::decode)?, get_option(from, InitialState::decode)?);
+        Ok(Some(Self { origin, initial, is_empty: flags & 1 != 0, is_ready: flags & 2 != 0 }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{ClusterId, Index};
+
+    use super::*;
+
+    #[test]
+    fn hello_has_the_documented_bytes_and_no_prefix_is_a_hello() {
+        let initial = InitialState { index: Index(9), content: [2; 16], stored: [3; 16] };
+        let origin = Origin { id: ClusterId([1; 16]), initial: None };
+        let hello = Hello { origin: Some(origin), initial: Some(initial), is_empty: false, is_ready: true };
+        let bytes = hello.attachment().into_bytes();
+        assert_eq!(
+            bytes,
+            [&[2, 1][..], &[1; 16], &[0, 1], &9_u64.to_le_bytes(), &[2; 16], &[3; 16]].concat()
+        );
+        assert_eq!(Hello::of(bytes.clone().into()), Ok(Some(hello)));
+        assert_eq!(Hello::of(Attachment::default()), Ok(None));
+        assert!((1..bytes.len()).all(|len| Hello::of(bytes.slice(..len).into()).is_err()));
+    }
+}

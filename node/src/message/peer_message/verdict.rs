@@ -1,0 +1,54 @@
+//! [`StoreVerdict`]: what a node answers to a store that sends as a member.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::mutation::mutated;
+use consensus_api::{Index, MessageError, StoreId};
+
+/// The answer to a disk that sends as a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StoreVerdict {
+    /// The sender is about to bootstrap the cluster, too, and has the receiver among its initial members.
+    Bootstrapping,
+    /// The sender is a member, and has this disk recorded for the receiver; zero if none in particular.
+    KnownBy(StoreId),
+    /// The sender is a member. The receiver was added to the cluster, and no disk of it is recorded yet.
+    Awaited,
+    /// The receiver lags behind: the log lists the sender's disk as of this committed entry.
+    KnownSince { as_of: Index },
+    /// The receiver is not a member, as of the last committed entry that the sender has reached.
+    Unknown { as_of: Index },
+}
+
+impl StoreVerdict {
+    /// Whether the sender counts this store as the receiver's.
+    pub(crate) fn accepts(self, store: StoreId) -> bool {
+        matches!(self, Self::KnownBy(known) if known == store || known == StoreId::default())
+            || mutated("node/another-disk-takes-part") && matches!(self, Self::KnownBy(_))
+    }
+}
+
+pub(super) fn put(out: &mut BytesMut, verdict: StoreVerdict) {
+    let (kind, store) = match verdict {
+        StoreVerdict::Bootstrapping => (1, StoreId::default()),
+        StoreVerdict::KnownBy(store) => (2, store),
+        StoreVerdict::Awaited => (3, StoreId::default()),
+        StoreVerdict::Unknown { as_of } => (4, StoreId(u128::from(as_of.0))),
+        StoreVerdict::KnownSince { as_of } => (5, StoreId(u128::from(as_of.0))),
+    };
+    out.put_u8(kind);
+    out.put_u128_le(store.0);
+}
+
+pub(super) fn get(from: &mut Bytes) -> Result<StoreVerdict, MessageError> {
+    match (from.try_get_u8()?, StoreId(from.try_get_u128_le()?)) {
+        (2, store) => Ok(StoreVerdict::KnownBy(store)),
+        (1, StoreId(0)) => Ok(StoreVerdict::Bootstrapping),
+        (3, StoreId(0)) => Ok(StoreVerdict::Awaited),
+        (kind @ (4 | 5), StoreId(index)) => match (kind, u64::try_from(index).map(Index)) {
+            (4, Ok(as_of)) => Ok(StoreVerdict::Unknown { as_of }),
+            (_, Ok(as_of)) => Ok(StoreVerdict::KnownSince { as_of }),
+            (_, Err(_)) => Err(MessageError("no entry has such a number")),
+        },
+        _ => Err(MessageError("an unknown verdict")),
+    }
+}

@@ -1,0 +1,77 @@
+//! [`InitialState`]: a digest of the state that a log begins with.
+
+use std::io::{self, Read, Write};
+
+use bytes::{Buf, BufMut, TryGetError};
+use consensus_api::Index;
+use sha2::{Digest, Sha256};
+
+use crate::origin::{get_array, truncated};
+
+/// The state that a log begins with, in a form that members can compare.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct InitialState {
+    /// The index of the snapshot that holds the state. 0 if the state is blank, or if the storage keeps no snapshots.
+    pub(crate) index: Index,
+    /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state, with its sessions and its log time.
+    pub(crate) content: [u8; 16],
+    /// The digest of the snapshot that the state was restored from, or 0. Two restores of one backup are equal by this digest, also if the
+    /// state machine writes another snapshot each time.
+    pub(crate) stored: [u8; 16],
+}
+
+impl InitialState {
+    /// A state whose snapshot has only zeros.
+    pub(crate) const BLANK: Self = Self { index: Index::ZERO, content: [0; 16], stored: [0; 16] };
+    /// A state that the state machine cannot write.
+    pub(crate) const UNWRITABLE: Self = Self { content: [0xff; 16], ..Self::BLANK };
+
+    /// Whether both are the same state at the same index.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        let is_same_snapshot = self.stored == other.stored && self.stored != [0; 16];
+        self.index == other.index && (self.content == other.content || is_same_snapshot)
+    }
+
+    /// Appends the encoding: `u64` index, and 16 bytes for each digest.
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
+        out.put_u64_le(self.index.0);
+        out.put_slice(&self.content);
+        out.put_slice(&self.stored);
+    }
+
+    pub(crate) fn decode(from: &mut impl Buf) -> Result<Self, TryGetError> {
+        Ok(Self { index: Index(from.try_get_u64_le()?), content: get_array(from)?, stored: get_array(from)? })
+    }
+}
+
+/// Computes the digest of what is written to it, or of what is read through it from `R`.
+pub(crate) struct Digesting<R = ()>(Sha256, R);
+
+impl<R> Digesting<R> {
+    pub(crate) fn new(from: R) -> Self {
+        Self(Sha256::new(), from)
+    }
+
+    pub(crate) fn finish(self) -> [u8; 16] {
+        truncated(self.0)
+    }
+}
+
+impl Write for Digesting {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for Digesting<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.1.read(into)?;
+        self.0.update(&into[..read]);
+        Ok(read)
+    }
+}

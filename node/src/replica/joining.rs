@@ -1,0 +1,222 @@
+//! How this node becomes a member of one cluster: with which state, and with which cluster ID.
+
+use consensus_api::{
+    ClusterId, Engine, Event, Failure, Index, Membership, NodeId, StartError, StateMachine, StoreId,
+};
+
+use crate::applier::Applier;
+use crate::cluster_version::ClusterVersion;
+use crate::message::hello::Hello;
+use crate::message::peer_message::StoreVerdict;
+use crate::origin::initial_state::InitialState;
+use crate::origin::{Origin, SharedOrigin};
+use crate::replica::members::bootstrap::beginning::Beginning;
+use crate::replica::members::handshake::Relation;
+use crate::replica::{ApplyWork, Replica};
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Connects this replica with the applier of its node, before any other call. The applier has restored the newest snapshot.
+    /// `keeps_snapshots` says whether the node's storage can keep snapshots.
+    ///
+    /// # Errors
+    /// [`StartError`] when the snapshot or the state machine's data belongs to another cluster than the log, or when the only initial member
+    /// was given a state that it cannot write.
+    pub fn attach<S: StateMachine>(
+        &mut self,
+        applier: &mut Applier<S>,
+        keeps_snapshots: bool,
+    ) -> Result<(), StartError> {
+        let node = self.cx.identity.node;
+        applier
+            .share_origin(&self.cx.origin.shared)
+            .map_err(|Failure(problem)| StartError::Log { node, problem })?;
+        self.set_machine_version(applier.runs().machine);
+        self.version_agreed(applier.cluster_version());
+        let is_alone = self.engine.membership().voters() == [node];
+        let state = if applier.has_given_state() && !applier.is_labeled() {
+            Some(match applier.given_state(keeps_snapshots) {
+                Ok((state, checksum)) => {
+                    self.members.before_log.set_given(&state, checksum);
+                    state
+                }
+                Err(failure) if keeps_snapshots && is_alone && self.members.is_bootstrapping() => {
+                    return Err(StartError::Log { node, problem: unsaved(&failure.0) });
+                }
+                Err(_) => InitialState::UNWRITABLE,
+            })
+        } else {
+            None
+        };
+        if let Some(bootstrap) = &mut self.members.bootstrap {
+            let restored = || (!is_alone).then(|| applier.restored_state());
+            bootstrap.state = state.or_else(restored).unwrap_or(bootstrap.state);
+            self.continue_bootstrap();
+        } else if keeps_snapshots && state.is_none_or(|state| state.index > Index::ZERO) {
+            self.guard_first_entry(applier.machine().applied().unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// The ID of the cluster. `None` until the node has bootstrapped or joined a cluster, and while a member runs a version before 0.1.2.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cx.origin.get().map(|origin| origin.id)
+    }
+
+    pub(crate) fn shared_origin(&self) -> SharedOrigin {
+        self.cx.origin.shared.clone()
+    }
+
+    /// Has a snapshot replace entry 1, if the cluster began without an origin and so may have begun with a state. The state machine can
+    /// take a snapshot once it has got the entries up to `applied`.
+    fn guard_first_entry(&mut self, applied: Index) {
+        let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
+        let has_joined =
+            self.engine.membership().members().next().is_some() || self.cx.standing.last > Index::ZERO;
+        if !is_described && has_joined && self.log.compacted == Index::ZERO {
+            self.apply.queue.replace_first_entry(applied);
+        }
+    }
+
+    /// Writes the origin to the log once it is known.
+    #[cold]
+    pub(crate) fn store_origin(&mut self) {
+        if self.members.is_bootstrapping() {
+            return;
+        }
+        if self.cx.origin.get().is_some_and(|origin| origin.initial.is_some()) {
+            self.members.versions.agree(ClusterVersion::BOOTSTRAPPED);
+        }
+        if let Some(op) = self.cx.origin.next_write() {
+            self.effects.write(op);
+            self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+        }
+    }
+
+    /// The cluster has this ID, unless an earlier entry gave it one.
+    pub(crate) fn cluster_id_committed(&mut self, id: ClusterId) {
+        self.cx.origin.shared.get_or_init(|| Origin { id, initial: None });
+    }
+
+    /// Continues to bootstrap the cluster, if this node is doing that. The node can vote only when the initial state is durable.
+    #[cold]
+    pub(crate) fn continue_bootstrap(&mut self) {
+        let Some(beginning) = self.members.continue_bootstrap(&mut self.cx) else { return };
+        let Some(bootstrap) = &mut self.members.bootstrap else { return };
+        if let Some(origin) = beginning.origin {
+            self.cx.origin.shared.get_or_init(|| origin);
+        }
+        if bootstrap.state.index <= self.apply.snapshot {
+            return self.become_member(beginning.members);
+        }
+        self.out.apply.extend([ApplyWork::Bootstrapped(beginning.members.clone()), ApplyWork::Snapshot]);
+        bootstrap.saving = Some(beginning);
+    }
+
+    /// Whether the snapshot of the initial state is being written.
+    pub(crate) fn is_saving_initial_state(&self) -> bool {
+        self.members.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.saving.is_some())
+    }
+
+    /// The snapshot of the initial state is durable with this index, or could not be written.
+    pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
+        let saving = self.members.bootstrap.as_ref().and_then(|bootstrap| bootstrap.saving.clone());
+        let Some(Beginning { members, .. }) = saving else { return };
+        let index = match index {
+            Ok(index) => index,
+            Err(cause) => return self.stop(unsaved(&cause)),
+        };
+        self.apply.queue.applied_upto(index);
+        self.apply.queue.skip_to(index);
+        (self.apply.snapshot, self.log.commit) = (index, index);
+        self.members.before_log.is_saved = index == Index::ZERO;
+        self.become_member(members);
+        self.guard_first_entry(Index::ZERO);
+    }
+
+    /// From now on this disk can vote, in a cluster of these members. Without members it waits to be added.
+    pub(crate) fn become_member(&mut self, members: Membership) {
+        let Some(bootstrap) = self.members.bootstrap.take() else { return };
+        let (setup, outline, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
+        match E::recover(setup, &outline) {
+            Ok(engine) => self.engine = engine,
+            Err(error) => return self.stop(error.to_string()),
+        }
+        for op in writes {
+            self.effects.write(op);
+        }
+        self.store_origin();
+        if self.cx.is_hosted {
+            self.engine.hasten_election(self.cx.now, false);
+        }
+        let (node, cluster_id) = (self.cx.identity.node.0, self.cluster_id().map(tracing::field::display));
+        if members.voters().is_empty() {
+            tracing::info!(node, cluster_id, "joins a cluster that is bootstrapped already");
+        } else {
+            tracing::info!(node, cluster_id, "all initial members are known: the cluster is bootstrapped");
+        }
+        self.members.removal.begin(members.clone());
+        self.members.before_log.set_initial_members(members.clone());
+        self.out.apply.push(ApplyWork::Bootstrapped(members));
+        self.step(Event::Applied(self.apply.queue.applied()));
+    }
+
+    /// Takes the hello of a peer. Returns the result of the handshake.
+    pub(super) fn hello_received(
+        &mut self,
+        peer: (NodeId, StoreId),
+        told: (Option<Hello>, Option<StoreVerdict>),
+    ) -> Relation {
+        if self.members.is_bootstrapping() {
+            return Relation::Undecided;
+        }
+        let in_force = self.engine.membership();
+        let was_known = self.members.is_of_cluster(peer, in_force, &self.cx);
+        let relation = self.members.handshake(peer, told, in_force, &mut self.cx);
+        if relation == Relation::Undecided
+            && told.0.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
+        {
+            // An empty node sends nothing else, so only this reports a member that has lost its disk.
+            self.members.admits(peer.0, peer.1, in_force, &mut self.cx);
+        }
+        self.store_origin();
+        if relation == Relation::SameCluster && !was_known {
+            self.record_store(peer.0, peer.1);
+            if self.cx.standing.leader == Some(self.cx.identity.node) {
+                // The peer has dropped what it was sent so far.
+                self.step(Event::Connected(peer.0));
+            }
+        }
+        relation
+    }
+
+    /// Takes a peer's verdict on the store `asked`.
+    pub(super) fn verdict_received(
+        &mut self,
+        peer: (NodeId, StoreId),
+        (asked, verdict): (StoreId, StoreVerdict),
+        hello: Option<Hello>,
+    ) {
+        if asked != self.cx.identity.store {
+            return; // meant for an earlier disk, or for a copy of this node
+        }
+        if !self.members.is_bootstrapping() {
+            let relation = self.hello_received(peer, (hello, Some(verdict)));
+            return self.members.verdict_for_member(
+                peer,
+                (verdict, relation),
+                self.engine.membership(),
+                &mut self.cx,
+            );
+        }
+        if self.members.verdict_in_bootstrap(peer, (verdict, hello), self.engine.membership(), &mut self.cx) {
+            if let Some(origin) = hello.and_then(|hello| hello.origin) {
+                self.cx.origin.shared.get_or_init(|| origin);
+            }
+            self.become_member(Membership::default());
+        }
+    }
+}
+
+fn unsaved(cause: &str) -> String {
+    format!("the state that the cluster is to begin with cannot be kept: {cause}")
+}

@@ -1,0 +1,62 @@
+//! [`Beginning`]: the initial members agree on the state and on the ID that their cluster begins with.
+//!
+//! Each answer has the sender's initial state. A member is *ready* once all others have answered with the same state. It derives the
+//! cluster's origin once all others are ready too. Without that second round, a member could begin without an ID because of an old answer
+//! of a peer that has been upgraded since, while a third member begins with an ID.
+
+use consensus_api::mutation::mutated;
+use consensus_api::{Identity, Membership, NodeId};
+
+use crate::message::given_state::GivenState;
+use crate::message::hello::Hello;
+use crate::origin::Origin;
+use crate::replica::members::bootstrap::Bootstrap;
+
+/// How a cluster begins.
+#[derive(Clone, Debug)]
+pub(crate) struct Beginning {
+    /// The initial members with their stores.
+    pub(crate) members: Membership,
+    /// `None` if an initial member runs a version before 0.1.2. The cluster gets its ID after the upgrade of that member.
+    pub(crate) origin: Option<Origin>,
+}
+
+impl<O: Clone> Bootstrap<O> {
+    fn hellos(&self) -> impl Iterator<Item = Option<&Hello>> {
+        self.met.values().map(|met| met.hello.as_ref())
+    }
+
+    /// The initial members that have another state than this node. `checksum` is that of this node's state.
+    pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
+        let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello
+            .and_then(|hello| hello.initial.or(hello.origin?.initial))
+        {
+            Some(other) => !self.state.matches(&other) && !mutated("node/any-initial-state"),
+            None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
+        };
+        let answers = self.met.iter().map(|(member, met)| (*member, met.hello));
+        answers.filter(differs).map(|(member, _)| member).collect()
+    }
+
+    /// Whether all members that have answered are bootstrapping too, and know cluster IDs.
+    pub(super) fn all_know_cluster_ids(&self) -> bool {
+        self.hellos().all(|hello| hello.is_some_and(|hello| hello.initial.is_some()))
+    }
+
+    /// The members that have answered, and have not reported that they are ready.
+    pub(super) fn unready(&self) -> impl Iterator<Item = NodeId> {
+        let is_unready = |hello: Hello| hello.initial.is_some() && !hello.is_ready;
+        self.met.iter().filter(move |(_, met)| met.hello.is_some_and(is_unready)).map(|(member, _)| *member)
+    }
+
+    /// How the cluster begins, if that is decided. All of `members` have answered, with the same state.
+    pub(super) fn beginning(&self, identity: &Identity, members: Membership) -> Option<Beginning> {
+        let origin = match self.hellos().find_map(|hello| hello?.origin) {
+            Some(origin) => Some(Origin { initial: origin.initial.map(|_| self.state), ..origin }),
+            None if !self.all_know_cluster_ids() => None,
+            None if self.unready().next().is_some() => return None,
+            None => Some(Origin::of_bootstrap(identity, &members, self.state)),
+        };
+        Some(Beginning { members, origin })
+    }
+}

@@ -1,0 +1,192 @@
+//! [`Handshakes`]: whether a peer belongs to this node's cluster, and not to another cluster of the same name.
+//!
+//! Store IDs are random, so a store that the membership records belongs to the cluster. With every other store the node first exchanges a
+//! [`Hello`], and until then drops its messages. The exchange uses the messages about stores, so it works on every transport, for each group
+//! of a host, and with versions that have no cluster IDs.
+
+use consensus_api::mutation::mutated;
+use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId};
+
+use crate::message::hello::Hello;
+use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};
+use crate::replica::context::Context;
+use crate::replica::members::Members;
+use crate::small_map::SmallMap;
+
+/// The result of a handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Relation {
+    SameCluster,
+    OtherCluster,
+    /// One of the nodes has yet to join a cluster, or runs a version without cluster IDs.
+    Undecided,
+}
+
+/// The decided handshakes with stores that the membership does not record.
+pub(crate) type Handshakes = SmallMap<NodeId, (StoreId, Relation)>;
+
+impl<O: Clone> Members<O> {
+    fn hello(&self, cx: &Context) -> Hello {
+        let has_members =
+            self.bootstrap.is_none() && self.removal.members_as_of().1.members().next().is_some();
+        Hello {
+            origin: cx.origin.get().copied(),
+            initial: self.bootstrap.as_ref().map(|bootstrap| bootstrap.state),
+            is_empty: !has_members && cx.standing.last.max(cx.standing.commit) == Index::ZERO,
+            is_ready: self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.is_ready),
+        }
+    }
+
+    /// Sends a message about stores, with this node's hello.
+    pub(crate) fn send_hello(&self, to: NodeId, message: &NodeMessage, cx: &mut Context) {
+        let hello = self.hello(cx).attachment();
+        cx.send_with(to, message, hello, None);
+    }
+
+    /// Whether this store is known to belong to the cluster.
+    pub(crate) fn is_of_cluster(
+        &self,
+        (peer, store): (NodeId, StoreId),
+        in_force: &Membership,
+        cx: &Context,
+    ) -> bool {
+        let is_recorded = |members: &Membership| members.store(peer) == Some(store);
+        // A new member of a version without cluster IDs answers no handshake.
+        let is_unchecked =
+            cx.origin.get().is_none() && in_force.contains(peer) && in_force.store(peer).is_none();
+        is_recorded(in_force)
+            || is_recorded(self.removal.members_as_of().1)
+            || is_unchecked
+            || self.handshakes.get(peer) == Some(&(store, Relation::SameCluster))
+    }
+
+    /// Whether this member must not get entries yet: no store of it is recorded or has passed the handshake.
+    pub(crate) fn lacks_handshake(&self, member: NodeId, in_force: &Membership, cx: &Context) -> bool {
+        in_force.store(member).is_none()
+            && in_force.contains(member)
+            && cx.origin.get().is_some()
+            && self.handshakes.get(member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
+    }
+
+    /// Takes the hello of a peer, and its verdict on this node's store if it gave one. An empty node that the peer's cluster has added takes
+    /// that cluster's origin.
+    pub(crate) fn handshake(
+        &mut self,
+        (peer, store): (NodeId, StoreId),
+        (hello, verdict): (Option<Hello>, Option<StoreVerdict>),
+        in_force: &Membership,
+        cx: &mut Context,
+    ) -> Relation {
+        if in_force.store(peer) == Some(store) {
+            return Relation::SameCluster;
+        }
+        let own = self.hello(cx);
+        let mut relation = relation(&own, hello.as_ref(), Acquaintance::of(verdict, cx.identity.store));
+        if relation == Relation::OtherCluster && mutated("node/any-cluster-id") {
+            relation = Relation::SameCluster;
+        }
+        let other = hello.and_then(|hello| hello.origin);
+        let is_news = relation != Relation::Undecided
+            && self.handshakes.insert(peer, (store, relation)) != Some((store, relation));
+        match (relation, other) {
+            (Relation::SameCluster, Some(origin)) if cx.origin.shared.set(origin).is_ok() => {
+                self.send_hello(peer, &PeerMessage::Hello, cx);
+            }
+            (Relation::OtherCluster, _) if is_news => {
+                cx.note(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
+            }
+            _ => {}
+        }
+        relation
+    }
+}
+
+/// What a peer's verdict says about this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Acquaintance {
+    /// The peer gave no verdict.
+    Unasked,
+    /// The peer's membership records this node's store.
+    Recorded,
+    /// The peer's membership lists this node, without a store.
+    Listed,
+    /// The peer's membership lacks this node, or records another store for it.
+    Stranger,
+}
+
+impl Acquaintance {
+    fn of(verdict: Option<StoreVerdict>, own: StoreId) -> Self {
+        match verdict {
+            None | Some(StoreVerdict::KnownSince { .. }) => Self::Unasked,
+            Some(StoreVerdict::Awaited | StoreVerdict::KnownBy(StoreId(0))) => Self::Listed,
+            Some(StoreVerdict::KnownBy(known)) if known == own => Self::Recorded,
+            Some(_) => Self::Stranger,
+        }
+    }
+}
+
+/// `other` is `None` for a peer of a version before 0.1.2.
+fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation {
+    use Acquaintance::{Listed, Recorded, Unasked};
+    use Relation::{OtherCluster, SameCluster, Undecided};
+
+    match (own.origin, other.and_then(|other| other.origin)) {
+        (Some(own), Some(other)) if own.id == other.id => SameCluster,
+        (Some(_), Some(_)) => OtherCluster,
+        // That version would derive other session IDs.
+        (Some(_), None) if other.is_none() => Undecided,
+        _ if known == Recorded => SameCluster,
+        (None, _) if own.is_empty && known == Listed => SameCluster,
+        (None, _) if own.is_empty => Undecided,
+        // Neither cluster has an ID, so nothing can tell them apart.
+        (None, None) => SameCluster,
+        (Some(_), None) if other.is_some_and(|other| other.is_empty || other.initial.is_some()) => Undecided,
+        _ if known == Unasked => Undecided,
+        // One node has data without a cluster ID, and the nodes were never members of one cluster.
+        _ => OtherCluster,
+    }
+}
+
+/// The message for the operator about a peer of another cluster.
+pub(super) fn other_cluster(peer: NodeId, own: Option<ClusterId>, other: Option<ClusterId>) -> String {
+    let describe = |id: Option<ClusterId>| {
+        id.map_or_else(|| "data without a cluster ID".to_owned(), |id| format!("cluster ID {id}"))
+    };
+    format!(
+        "node {peer} belongs to another cluster of this name and is refused: it has {}, and this node has {}; the node whose data \
+         directory is left from another cluster needs an empty directory",
+        describe(other),
+        describe(own)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Acquaintance::{Listed, Recorded, Stranger, Unasked};
+    use super::Relation::{OtherCluster, SameCluster, Undecided};
+    use super::*;
+    use crate::origin::Origin;
+
+    #[test]
+    fn relation_for_each_pair_of_nodes_is_as_documented() {
+        let unnamed = Hello { origin: None, initial: None, is_empty: false, is_ready: false };
+        let of = |id| Hello { origin: Some(Origin { id: ClusterId([id; 16]), initial: None }), ..unnamed };
+        let empty = Hello { is_empty: true, ..unnamed };
+        // The columns are the peer's verdicts: none, recorded, listed, stranger.
+        for (own, other, expected) in [
+            (of(1), Some(of(1)), [SameCluster; 4]),
+            (of(1), Some(of(2)), [OtherCluster; 4]),
+            (of(1), None, [Undecided; 4]),
+            (of(1), Some(empty), [Undecided, SameCluster, Undecided, Undecided]),
+            (of(1), Some(unnamed), [Undecided, SameCluster, OtherCluster, OtherCluster]),
+            (unnamed, Some(of(1)), [Undecided, SameCluster, OtherCluster, OtherCluster]),
+            (unnamed, None, [SameCluster; 4]),
+            (empty, Some(of(1)), [Undecided, SameCluster, SameCluster, Undecided]),
+            (empty, None, [Undecided, SameCluster, SameCluster, Undecided]),
+        ] {
+            let found =
+                [Unasked, Recorded, Listed, Stranger].map(|known| relation(&own, other.as_ref(), known));
+            assert_eq!(found, expected, "{own:?} and {other:?}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! [`StateBeforeLog`]: guards a replica that applies the log from entry 1 to the state that it was given.
+//!
+//! A cluster that begins with a state has no entry 1: its log begins behind a snapshot. Entry 1 exists in 2 cases:
+//!
+//! * The cluster began blank, or its storage keeps no snapshots. The origin has the digest of the state, and each replica compares its own.
+//! * The cluster began with a member of a version before 0.1.2, and may have begun with a state. A member takes a snapshot as soon as it
+//!   can and removes entry 1. Until then it sends entry 1 only to initial members.
+
+use consensus_api::mutation::mutated;
+use consensus_api::{Index, Membership, NodeId, SnapshotMark};
+
+use crate::message::given_state::GivenState;
+use crate::message::peer_message::PeerMessage;
+use crate::origin::initial_state::InitialState;
+use crate::replica::context::Context;
+
+#[derive(Debug, Default)]
+pub(crate) struct StateBeforeLog {
+    /// The digest and the checksum of the state that this node was given, unless a snapshot or its own disk has replaced that state.
+    given: Option<([u8; 16], GivenState)>,
+    /// The initial members with their stores, if this node is an initial member and has no snapshot of an entry.
+    initial_members: Membership,
+    /// The state is stored as the snapshot of entry 0, as versions before 0.1.2 store it.
+    pub(crate) is_saved: bool,
+}
+
+impl StateBeforeLog {
+    pub(crate) fn recover(snapshot: Option<&SnapshotMark>, begins: Option<&SnapshotMark>) -> Self {
+        let is_first = |mark: &&SnapshotMark| mark.index == Index::ZERO;
+        let initial_members = begins.filter(is_first).map(|mark| mark.membership.clone()).unwrap_or_default();
+        Self { given: None, initial_members, is_saved: snapshot.as_ref().is_some_and(is_first) }
+    }
+
+    pub(crate) fn set_given(&mut self, state: &InitialState, checksum: GivenState) {
+        self.given = Some((state.content, checksum));
+    }
+
+    pub(crate) fn checksum(&self) -> Option<GivenState> {
+        self.given.map(|(_, checksum)| checksum)
+    }
+
+    pub(crate) fn set_initial_members(&mut self, members: Membership) {
+        self.initial_members = members;
+    }
+
+    /// Whether this member, with the store that it has now, is an initial member.
+    pub(crate) fn is_initial(&self, member: NodeId, in_force: &Membership) -> bool {
+        self.initial_members.contains(member) && self.initial_members.store(member) == in_force.store(member)
+    }
+
+    /// Fails unless this node may apply entry 1 to its state.
+    #[cold]
+    pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
+        let initial = cx.origin.get().and_then(|origin| origin.initial);
+        let (Some(initial), Some((given, _))) = (initial, self.given) else { return Ok(()) };
+        if given == initial.content || initial == InitialState::UNWRITABLE || mutated("node/any-given-state")
+        {
+            return Ok(());
+        }
+        Err(if initial == InitialState::BLANK {
+            "this node was given a state, and its cluster began with an empty state; start it with an empty state machine, and \
+             restore a backup by bootstrapping a new cluster with it"
+        } else {
+            "this node was given another state than its cluster began with, and the cluster's storage keeps no snapshot that could \
+             replace it; start it with the state that the initial members were given"
+        }
+        .to_owned())
+    }
+
+    /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later version.
+    pub(crate) fn send_checksum(&self, to: NodeId, cx: &mut Context) {
+        let is_wanted = cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
+        if let Some(checksum) = self.checksum().filter(|_| is_wanted) {
+            cx.send(to, PeerMessage::GivenState(checksum));
+        }
+    }
+
+    /// Another member of a cluster without an ID reports the checksum of the state that it was given.
+    pub(crate) fn checksum_received(&self, from: NodeId, other: GivenState, cx: &mut Context) {
+        if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank()) {
+            cx.note(format!(
+                "this node was given a state at this start, and node {from} was not: the cluster did not begin with it, so what is read \
+                 here may be wrong; start it without one, and restore a backup by bootstrapping a new cluster with it"
+            ));
+        }
+    }
+}
