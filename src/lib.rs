@@ -176,8 +176,9 @@ pub use auto_engine::AutoEngine;
 pub use consensus_api::*;
 #[doc(inline)]
 pub use consensus_api::{
-    ApplyContext, Error, Failure, GroupId, Index, LogTime, Membership, NodeId, Payload, Queryable, Raw, Role,
-    SerdeSnapshot, SessionId, Snapshot, StartError, StateMachine, StoreId, Timing, snapshot_with_serde,
+    ApplyContext, ClusterId, Error, Failure, GroupId, Index, LogTime, Membership, NodeId, Payload, Queryable,
+    Raw, Role, SerdeSnapshot, SessionId, Snapshot, StartError, StateMachine, StoreId, Timing,
+    snapshot_with_serde,
 };
 
 /// Bounds functions that start nodes on a named engine, or on none.

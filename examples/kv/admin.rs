@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use quorate::{Error, Index, Membership, Node, NodeId, Reach, Role, Status};
+use quorate::{ClusterId, Error, Index, Membership, Node, NodeId, Reach, Role, Status};
 
 use crate::grammar::{Read, Words};
 use crate::options::member_id;
@@ -107,7 +107,7 @@ fn address_of(text: &str) -> Result<String, Reply> {
 /// Asks the cluster. The answer comes once it is done, or certain not to be.
 pub async fn carry_out(node: Node<Store>, request: AdminRequest) -> Reply {
     let done = match request {
-        AdminRequest::Status => return Reply::text(status(&node.status())),
+        AdminRequest::Status => return Reply::text(status(&node.status(), node.cluster_id())),
         AdminRequest::Members => {
             return match node.members().await {
                 Ok(members) => Reply::text(list(&members, leader(&node.status()))),
@@ -182,7 +182,7 @@ fn list(members: &Membership, leader: Option<NodeId>) -> String {
 }
 
 /// The status of one node, and what it knows of the others.
-fn status(status: &Status) -> String {
+fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     let mut text = format!("{status}\n");
     let reason = status.why_no_leader();
     if status.leader.is_none() || reason.is_some() {
@@ -198,6 +198,9 @@ fn status(status: &Status) -> String {
     for peer in status.connections.iter().filter(|peer| peer.reach != Reach::Open) {
         let why = peer.refusal.as_ref().map(|refusal| format!(": {}", refusal.reason)).unwrap_or_default();
         let _ = writeln!(text, "node {} at {} is {}{why}", peer.peer, peer.address, peer.reach);
+    }
+    if let Some(id) = cluster_id {
+        let _ = writeln!(text, "cluster ID {id}");
     }
     if let Some(removal) = &status.removed {
         let _ = writeln!(text, "{removal}");

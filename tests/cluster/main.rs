@@ -7,6 +7,8 @@ mod backups;
 mod endings;
 mod faults;
 mod hosts;
+mod identity;
+mod initial_states;
 mod leadership;
 mod ledger;
 mod machines;
@@ -47,6 +49,26 @@ tests::on_every_engine! { tests::mount:
         requests_of_all_groups_share_the_budget_of_their_host,
         a_host_refuses_with_the_remedy,
         a_host_ends_with_its_groups_and_frees_its_folder,
+    }
+    identity {
+        cluster_id_is_equal_on_all_members_and_differs_between_clusters,
+        directory_of_an_earlier_cluster_is_refused_with_both_ids needs MembershipChange,
+        replica_of_a_deleted_group_is_refused_when_its_number_is_reused needs MembershipChange,
+        removed_member_with_its_own_directory_is_added_again needs MembershipChange,
+        restored_directory_added_to_another_cluster_is_refused needs MembershipChange,
+        session_opened_after_a_backup_is_unknown_to_the_restored_cluster,
+        unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_new_id,
+    }
+    initial_states {
+        given_state_without_automatic_snapshots_reaches_a_new_member needs MembershipChange,
+        existing_database_reaches_a_new_member needs MembershipChange,
+        database_on_one_initial_member_only_prevents_the_bootstrap,
+        states_with_the_same_bytes_in_another_order_prevent_the_bootstrap,
+        equal_states_in_another_hash_order_bootstrap,
+        different_backups_prevent_the_bootstrap,
+        new_member_with_a_state_in_a_cluster_that_began_empty_stops needs MembershipChange,
+        new_disk_of_a_listed_member_gets_nothing_until_it_is_added_again needs MembershipChange,
+        database_of_another_cluster_is_refused_with_both_ids,
     }
     writes {
         a_member_with_short_frames_takes_the_long_commands_of_others,

@@ -124,7 +124,7 @@ impl AdminCall {
         status: impl FnOnce() -> Status,
     ) -> Result<Bytes, Error> {
         match self {
-            Self::Status => return Ok(status::encode(&status())),
+            Self::Status => return Ok(status::encode(&status(), node.cluster_id())),
             Self::Members => return Ok(node.members().await?.encode()),
             Self::TakeSnapshot => {
                 return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));

@@ -8,7 +8,7 @@ mod status;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use consensus_api::{Error, GroupId, Index, Membership, NodeId};
+use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
 use node::Status;
@@ -95,6 +95,17 @@ impl AdminClient {
             (address.as_str(), ask_briefly((address, remote), &AdminCall::Status, status::decode).await)
         });
         join_all(statuses).await
+    }
+
+    /// The [cluster ID](node::Node::cluster_id) of each member, by its address, in the order in which they were given.
+    pub async fn cluster_ids(&self) -> Vec<(&str, Result<Option<ClusterId>, Error>)> {
+        let ids = self.members.iter().map(async |(address, remote)| {
+            (
+                address.as_str(),
+                ask_briefly((address, remote), &AdminCall::Status, status::decode_cluster_id).await,
+            )
+        });
+        join_all(ids).await
     }
 
     /// The groups of each host in ascending order, by its address, in the order in which they were given. A single node has group 0.

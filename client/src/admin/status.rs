@@ -11,6 +11,7 @@
 //! u8 0, or u8 1, u64 entry of the removal and u64 node that reported it, or 0
 //! list of warnings     text
 //! u8 0, or u8 1 and text why it has stopped
+//! 16 bytes of cluster ID, if the node has one; clients before 0.1.2 ignore them
 //! ```
 
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{
-    EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusal,
+    ClusterId, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusal,
     PeerRefusalKind, Reach, Role, StoreId,
 };
 use node::{Removal, Status, StoreRefusal};
@@ -47,7 +48,7 @@ const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::OutOfReach,
 ];
 
-pub(crate) fn encode(status: &Status) -> Bytes {
+pub(crate) fn encode(status: &Status, cluster_id: Option<ClusterId>) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(status.node.0);
     put_text(status.engine.0, &mut out);
@@ -88,11 +89,20 @@ pub(crate) fn encode(status: &Status) -> Bytes {
     });
     put_list(&status.notes, &mut out, |note, out| put_text(note, out));
     put_option(status.stopped.as_ref(), &mut out, |cause, out| put_text(cause, out));
+    cluster_id.into_iter().for_each(|id| out.put_slice(&id.0));
     out.freeze()
 }
 
 pub(crate) fn decode(mut from: Bytes) -> Result<Status, WireError> {
-    let from = &mut from;
+    get_status(&mut from)
+}
+
+pub(crate) fn decode_cluster_id(mut from: Bytes) -> Result<Option<ClusterId>, WireError> {
+    get_status(&mut from)?;
+    Ok(from.first_chunk().copied().map(ClusterId))
+}
+
+fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
     let node = NodeId(from.try_get_u64_le()?);
     let engine = EngineName(engine_name(get_text(from)?)?);
     let role = get_text(from)?;
@@ -262,7 +272,10 @@ mod tests {
     #[test]
     fn every_status_comes_back_and_none_is_read_from_a_part() {
         let status = full();
-        let form = encode(&status);
+        let id = Some(ClusterId([7; 16]));
+        assert_eq!(decode_cluster_id(encode(&status, id)), Ok(id));
+        let form = encode(&status, None);
+        assert_eq!(decode_cluster_id(form.clone()), Ok(None));
         assert_eq!(decode(form.clone()), Ok(status));
         for len in 0..form.len() {
             assert!(decode(form.slice(..len)).is_err(), "{len}");
@@ -272,7 +285,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_panic(at in 0..400_usize, byte: u8) {
-            let mut form = encode(&full()).to_vec();
+            let mut form = encode(&full(), None).to_vec();
             let at = at % form.len();
             form[at] = byte;
             let _ = decode(form.into());

@@ -13,7 +13,7 @@
 use std::io::{self, BufReader, Read, Write};
 use std::path::PathBuf;
 
-use quorate::{ApplyContext, Failure, FileLog, Index, Node, Raft, Snapshot, StateMachine, Tcp};
+use quorate::{ApplyContext, ClusterId, Failure, FileLog, Index, Node, Raft, Snapshot, StateMachine, Tcp};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TransactionError};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
@@ -21,11 +21,14 @@ use tokio::io::AsyncBufReadExt;
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
 /// The last entry whose changes are in the store.
 const APPLIED: TableDefinition<(), u64> = TableDefinition::new("applied");
+/// The cluster that the store belongs to. It is in no snapshot.
+const CLUSTER: TableDefinition<(), Option<[u8; 16]>> = TableDefinition::new("cluster");
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 struct Texts {
     store: Database,
     found: u64,
+    cluster: Option<ClusterId>,
 }
 
 impl Texts {
@@ -33,8 +36,9 @@ impl Texts {
         let tables = store.begin_write()?;
         tables.open_table(TEXTS)?;
         let found = tables.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value());
+        let cluster = tables.open_table(CLUSTER)?.get(())?.and_then(|id| id.value()).map(ClusterId);
         tables.commit()?;
-        Ok(Self { store, found })
+        Ok(Self { store, found, cluster })
     }
 
     fn get(&self, name: &str) -> Outcome<String> {
@@ -51,6 +55,19 @@ impl StateMachine for Texts {
 
     fn applied(&self) -> Option<Index> {
         Some(Index(self.found))
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
+        let store = || -> Outcome<()> {
+            let change = self.store.begin_write()?;
+            change.open_table(CLUSTER)?.insert((), id.map(|id| id.0))?;
+            Ok(change.commit()?)
+        };
+        store().map(|()| self.cluster = id).map_err(|error| Failure(error.to_string()))
     }
 
     /// Applies one entry, in one transaction: its changes and its index become durable together.

@@ -1,11 +1,11 @@
 //! The status of a cluster, from what its nodes say.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use futures::future::{join, join_all};
-use quorate::{AdminClient, Error, Membership, Role, Status};
+use futures::future::{join_all, join3};
+use quorate::{AdminClient, ClusterId, Error, Membership, Role, Status};
 use status_page::{Connection, Member, Remedy, Report, StatusPageConfig, problems};
 use tokio::time::timeout;
 
@@ -20,6 +20,7 @@ const WARNINGS_MAX: usize = 5;
 pub(crate) struct Seen<'a> {
     endpoint: &'a str,
     status: Result<Status, Error>,
+    cluster_id: Option<ClusterId>,
     /// How long a linearizable read takes on it, or why it fails.
     readiness: Result<Duration, String>,
 }
@@ -32,7 +33,8 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
     let look = nodes.iter().map(async |(endpoint, node)| {
         let begun = Instant::now();
         let read = async { (timeout(READ_MAX, node.members()).await, begun.elapsed()) };
-        let (mut statuses, (read, took)) = join(node.statuses(), read).await;
+        let (mut statuses, mut ids, (read, took)) = join3(node.statuses(), node.cluster_ids(), read).await;
+        let cluster_id = ids.pop().and_then(|(_, id)| id.ok().flatten());
         let silent = || Err(Error::Refused { reason: "it has no status".to_owned() });
         let status = statuses.pop().map_or_else(silent, |(_, status)| status);
         let why = status.as_ref().ok().and_then(|status| {
@@ -44,7 +46,7 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
             Ok(Err(error)) => Err(why.unwrap_or_else(|| error.to_string())),
             Err(_) => Err(why.unwrap_or_else(|| format!("a read takes longer than {READ_MAX:?}"))),
         };
-        Seen { endpoint, status, readiness }
+        Seen { endpoint, status, cluster_id, readiness }
     });
     join_all(look).await
 }
@@ -53,9 +55,10 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
 pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     if options.json {
         let config = StatusPageConfig::default().admin_command(Some(options.program()));
-        let node = |Seen { endpoint, status, readiness }: &Seen<'_>| match status {
+        let node = |Seen { endpoint, status, cluster_id, readiness }: &Seen<'_>| match status {
             Ok(status) => {
-                let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config);
+                let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config)
+                    .with_cluster_id(*cluster_id);
                 serde_json::json!({ "endpoint": endpoint, "status": report })
             }
             Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
@@ -74,6 +77,7 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     let Some((_, readiness)) = answered.first() else { return Err(silent.join("\n")) };
     if !options.json {
         let mut text = options.text_in_group(&describe(&answered, &options.program()));
+        text += &cluster_ids(seen);
         if !silent.is_empty() {
             text.push('\n');
         }
@@ -82,6 +86,23 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     }
     let whole = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
     readiness.as_ref().map(drop).map_err(|reason| format!("{whole} does not serve: {reason}"))
+}
+
+/// The cluster ID of the nodes that have one. If the IDs differ, each ID is followed by its endpoints.
+fn cluster_ids(seen: &[Seen<'_>]) -> String {
+    let mut endpoints: BTreeMap<ClusterId, Vec<&str>> = BTreeMap::new();
+    for seen in seen {
+        seen.cluster_id.into_iter().for_each(|id| endpoints.entry(id).or_default().push(seen.endpoint));
+    }
+    let lines = endpoints.iter().map(|(id, at)| match endpoints.len() {
+        1 => format!("Cluster ID {id}"),
+        _ => format!(
+            "Cluster ID {id} at {}: the endpoints belong to different clusters",
+            printable(&at.join(", "))
+        ),
+    });
+    let lines: Vec<String> = lines.collect();
+    if lines.is_empty() { String::new() } else { format!("\n{}\n", lines.join("\n")) }
 }
 
 /// What is wrong with an endpoint, which the error may name already.

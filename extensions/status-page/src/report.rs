@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, PeerConnection, Reach, Role};
+use consensus_api::{ClusterId, NodeId, PeerConnection, Reach, Role};
 use node::Status;
 use serde::Serialize;
 
@@ -15,6 +15,7 @@ use crate::problems::{Problem, problems};
 pub struct Report {
     state: State,
     cluster: String,
+    cluster_id: Option<String>,
     /// Ids are text, because they may be larger than the numbers that JavaScript knows exactly.
     node: String,
     engine: &'static str,
@@ -62,6 +63,7 @@ impl Report {
         Self {
             state,
             cluster,
+            cluster_id: None,
             node: status.node.to_string(),
             engine: status.engine.0,
             role: status.role.as_str(),
@@ -79,6 +81,12 @@ impl Report {
             warnings: status.notes.clone(),
             refresh_seconds: config.refresh_every.as_secs_f64(),
         }
+    }
+
+    /// Adds the ID of the node's cluster.
+    #[must_use]
+    pub fn with_cluster_id(self, id: Option<ClusterId>) -> Self {
+        Self { cluster_id: id.map(|id| id.to_string()), ..self }
     }
 }
 

@@ -21,7 +21,7 @@ use crate::subject::Subject;
 pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// Names the only style sheet and the only program that the browser may use, by their SHA-256. A test says what they must be.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-0WHep0NXz98HFtzQPwqKBw4IQkns1mC2x4ZrLQQFXr8='; script-src 'sha256-WBXnEoamY0FNc79YMl7b//Qb9MshaJ+MStvyyLfoNys='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-0WHep0NXz98HFtzQPwqKBw4IQkns1mC2x4ZrLQQFXr8='; script-src 'sha256-eo2mlWqun7qOpDestFp2X9v2/0WXkjmJmL/1CpXzzrA='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
@@ -97,7 +97,8 @@ impl Responder {
             "/status.json" => {
                 let readiness = self.readiness().await;
                 let report =
-                    Report::new(self.subject.cluster(), &self.subject.status(), readiness, &self.config);
+                    Report::new(self.subject.cluster(), &self.subject.status(), readiness, &self.config)
+                        .with_cluster_id(self.subject.cluster_id());
                 match serde_json::to_vec(&report) {
                     Ok(json) => answer(StatusCode::OK, "application/json", json),
                     Err(error) => answer(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),

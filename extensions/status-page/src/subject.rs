@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use consensus_api::{Error, StateMachine};
+use consensus_api::{ClusterId, Error, StateMachine};
 use node::{Node, Status};
 
 pub(crate) type ReadFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -12,6 +12,10 @@ pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) trait Subject: Send + Sync + 'static {
     fn cluster(&self) -> String;
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
 
     fn status(&self) -> Status;
 
@@ -25,6 +29,10 @@ pub(crate) trait Subject: Send + Sync + 'static {
 impl<S: StateMachine, D: 'static> Subject for Node<S, D> {
     fn cluster(&self) -> String {
         Self::cluster(self).to_string()
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        Self::cluster_id(self)
     }
 
     fn status(&self) -> Status {

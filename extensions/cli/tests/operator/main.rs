@@ -108,6 +108,7 @@ async fn an_operators_day() {
 
     let (code, status) = run("status").await;
     assert!(code == 0 && status.contains("leads in term") && status.contains("No problems."), "{status}");
+    assert_eq!(status.matches("Cluster ID ").count(), 1, "{status}");
     let (code, json) = run("status --json").await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, json.as_array().unwrap().len()), (0, 3));

@@ -28,7 +28,7 @@ fn the_report_has_the_documented_fields() {
     };
     let report = told_when_ready(&leader());
     let expected = json!({
-        "state": "healthy", "cluster": "orders", "node": "1", "engine": "raft", "role": "leader", "leader": "1", "term": 7,
+        "state": "healthy", "cluster": "orders", "cluster_id": null, "node": "1", "engine": "raft", "role": "leader", "leader": "1", "term": 7,
         "ready": true, "read_latency_seconds": 0.00025, "last_index": 184_220, "commit_index": 184_220, "applied_index": 184_220,
         "snapshot_index": 100_000, "failures_tolerated": 1, "refresh_seconds": 1.0, "problems": [], "warnings": [],
         "members": [

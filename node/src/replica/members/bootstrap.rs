@@ -172,9 +172,9 @@ impl<O: Clone> Bootstrap<O> {
                 the others have bootstrapped the cluster without this one, add it there"
             );
         }
-        if let Some(other) = self.bootstrapped_by {
+        if let Some(other) = self.bootstrapped_by.or_else(|| self.ready_member()) {
             return format!(
-                "node {other} reports that the cluster is bootstrapped, and {missing} not answered this node, which was given the \
+                "node {other} has heard from all its initial members, and {missing} not answered this node, which was given the \
                 members {given}: if the others were given another list, start this node with theirs; else start {them}"
             );
         }

@@ -1,0 +1,221 @@
+//! Clusters of one name that are not one cluster: directories, snapshots and sessions that are left from an earlier cluster.
+
+use std::io::Cursor;
+use std::path::Path;
+
+use bytes::Bytes;
+use quorate::{
+    ClusterId, Engine, Error, FileLog, Host, LocalNetwork, MemoryLog, MemoryLogs, NewCluster, Node, NodeId,
+    Options, Payload, SessionAnswer, SessionId, SessionOp, StateMachine, UnsafeRecovery, restore_backup,
+};
+use tests::nodes::local_node;
+use tests::{stop, wait_while};
+
+use crate::ledger::{Ledger, SHORT_SEGMENTS, in_memory, number};
+
+fn log(dir: &Path, name: &str) -> FileLog {
+    FileLog::open_with(dir.join(name), SHORT_SEGMENTS).unwrap()
+}
+
+/// A node of a cluster whose only initial member is node 1.
+fn start<E: Engine>(network: &LocalNetwork, id: u64, log: FileLog) -> Node<Ledger> {
+    local_node(network, "ledger", id, &[1], Ledger::default()).storage(log).engine::<E>().start().unwrap()
+}
+
+async fn write(node: &Node<Ledger>, numbers: std::ops::Range<u64>) {
+    for value in numbers {
+        node.propose(number(value)).await.unwrap();
+    }
+}
+
+async fn numbers(node: &Node<Ledger>) -> Vec<u64> {
+    node.read(|ledger| ledger.0.clone()).await.unwrap()
+}
+
+/// Waits for a warning with these words, and returns it.
+pub(crate) async fn warning<S: StateMachine>(node: &Node<S>, words: &str) -> String {
+    let find = || node.status().notes.into_iter().find(|note| note.contains(words));
+    wait_while(|| find().is_none()).await;
+    find().unwrap()
+}
+
+async fn id_of(node: &Node<Ledger>) -> ClusterId {
+    numbers(node).await;
+    node.cluster_id().unwrap()
+}
+
+/// Checks that a node of an earlier cluster, which `new` has added as node 2, is refused and keeps its own data.
+async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u64]) {
+    let ids = [new, old].map(|node| node.cluster_id().unwrap().to_string());
+    assert_ne!(ids[0], ids[1]);
+    for node in [new, old] {
+        let refusal = warning(node, "belongs to another cluster").await;
+        assert!(
+            ids.iter().all(|id| refusal.contains(id)) && refusal.contains("empty directory"),
+            "{refusal}"
+        );
+    }
+    assert!(new.promote(2).await.is_err());
+    assert_eq!(new.members().await.unwrap().store(NodeId(2)), None);
+    let held =
+        old.read_at(quorate::ReadLevel::AtLeast(quorate::Index::ZERO), |ledger| ledger.0.clone()).await;
+    assert_eq!(held.as_deref(), Ok(old_numbers));
+}
+
+pub(crate) async fn cluster_id_is_equal_on_all_members_and_differs_between_clusters<E: Engine>() {
+    let [first, second] = [(); 2].map(|()| in_memory::<E>(&Options::default()));
+    let id = id_of(&first[0]).await;
+    assert_eq!([id_of(&first[1]).await, id_of(&first[2]).await], [id; 2]);
+    assert_ne!(id_of(&second[0]).await, id);
+    stop(first.into_iter().chain(second)).await;
+}
+
+pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let [one, two] =
+        [(1, "old-1"), (2, "2")].map(|(id, name)| start::<E>(&network, id, log(dir.path(), name)));
+    one.add_learner(2, "").await.unwrap();
+    write(&one, 1..4).await;
+    let old_id = id_of(&two).await;
+    two.take_snapshot().await.unwrap();
+    stop([two, one]).await;
+
+    let one = start::<E>(&network, 1, log(dir.path(), "new-1"));
+    write(&one, 101..113).await;
+    let two = start::<E>(&network, 2, log(dir.path(), "2"));
+    assert_eq!(two.cluster_id(), Some(old_id), "the ID is known from the start");
+    one.add_learner(2, "").await.unwrap();
+    assert_refused(&one, &two, &[1, 2, 3]).await;
+
+    two.shutdown().await;
+    let two = start::<E>(&network, 2, log(dir.path(), "empty-2"));
+    assert_eq!(numbers(&two).await, Vec::from_iter(101..113), "the remedy works");
+    assert_eq!(two.cluster_id(), one.cluster_id());
+    stop([two, one]).await;
+}
+
+pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reused<E: Engine>() {
+    let network = LocalNetwork::new();
+    let hosts: [Host<E>; 2] = [1, 2].map(|id| {
+        let host = Host::builder("tenants", id).storage(MemoryLogs::new()).transport(network.transport(id));
+        host.engine::<E>().start().unwrap()
+    });
+    let create = || hosts[0].group(7, [1], Ledger::default()).start().unwrap();
+    let join = || hosts[1].group(7, [2], Ledger::default()).join().start().unwrap();
+    let (one, two) = (create(), join());
+    one.add_learner(2, "").await.unwrap();
+    write(&one, 1..4).await;
+    numbers(&two).await;
+    two.take_snapshot().await.unwrap();
+    stop([two, one]).await;
+    hosts[0].remove(7).await.unwrap();
+
+    let one = create();
+    write(&one, 101..113).await;
+    let two = join();
+    one.add_learner(2, "").await.unwrap();
+    assert_refused(&one, &two, &[1, 2, 3]).await;
+}
+
+pub(crate) async fn removed_member_with_its_own_directory_is_added_again<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let [one, two] = [1, 2].map(|id| start::<E>(&network, id, log(dir.path(), &id.to_string())));
+    one.add_learner(2, "").await.unwrap();
+    write(&one, 1..3).await;
+    numbers(&two).await;
+    two.shutdown().await;
+    one.remove(2).await.unwrap();
+    write(&one, 3..5).await;
+    let two = start::<E>(&network, 2, log(dir.path(), "2"));
+    one.add_learner(2, "").await.unwrap();
+    wait_while(|| two.status().applied < one.status().applied).await;
+    assert_eq!(numbers(&two).await, [1, 2, 3, 4]);
+    stop([two, one]).await;
+}
+
+async fn open_session(node: &Node<Ledger>) -> SessionId {
+    match node.open_session(600_000).await.unwrap().1 {
+        SessionAnswer::Opened(session) => session,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn execute(node: &Node<Ledger>, session: SessionId, sequence: u64, value: u64) -> Result<(), Error> {
+    let command: Bytes = number(value).into_bytes().unwrap();
+    node.propose_in_session(SessionOp::Command { session, sequence, acknowledged: 0 }, command)
+        .await
+        .map(drop)
+}
+
+pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_cluster<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let old = start::<E>(&network, 1, log(dir.path(), "old"));
+    let (kept, mut backup, mut stale) = (open_session(&old).await, Vec::new(), Vec::new());
+    old.backup(&mut backup).await.unwrap();
+    for _ in 0..8 {
+        stale.push(open_session(&old).await);
+    }
+    let old_id = id_of(&old).await;
+    old.shutdown().await;
+
+    let cluster = NewCluster { name: "restored".to_owned(), members: vec![NodeId(1)] };
+    let to = (NodeId(1), log(dir.path(), "new"));
+    restore_backup::<E, _>("ledger", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
+    let new = local_node(&network, "restored", 1, &[1], Ledger::default()).storage(log(dir.path(), "new"));
+    let new = new.engine::<E>().start().unwrap();
+    assert_ne!(id_of(&new).await, old_id);
+    let mut positions = Vec::new();
+    for value in 0..8 {
+        let session = open_session(&new).await;
+        execute(&new, session, 1, value).await.unwrap();
+        positions.push(session.index);
+    }
+    assert!(
+        stale.iter().any(|session| positions.contains(&session.index)),
+        "the log positions are used again"
+    );
+    for session in stale {
+        assert_eq!(execute(&new, session, 1, 100).await, Err(Error::SessionExpired { session }));
+    }
+    assert_eq!(execute(&new, kept, 1, 8).await, Ok(()), "a session in the backup continues");
+    assert_eq!(numbers(&new).await, Vec::from_iter(0..9));
+    new.shutdown().await;
+}
+
+pub(crate) async fn unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_new_id<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let old = start::<E>(&network, 1, log(dir.path(), "old"));
+    let session = open_session(&old).await;
+    execute(&old, session, 1, 5).await.unwrap();
+    let old_id = id_of(&old).await;
+    old.shutdown().await;
+
+    let survivor = UnsafeRecovery::<E, _>::open("ledger", 1, log(dir.path(), "old")).await.unwrap();
+    let cluster = NewCluster { name: "recovered".to_owned(), members: vec![NodeId(1)] };
+    let to = (NodeId(1), log(dir.path(), "new"));
+    survivor.unsafe_bootstrap(&cluster, to, survivor.store(), Ledger::default()).await.unwrap();
+    let new = local_node(&network, "recovered", 1, &[1], Ledger::default()).storage(log(dir.path(), "new"));
+    let new = new.engine::<E>().start().unwrap();
+    execute(&new, session, 1, 5).await.unwrap();
+    assert_eq!(numbers(&new).await, [5]);
+    assert_ne!(id_of(&new).await, old_id);
+    new.shutdown().await;
+}
+
+pub(crate) async fn restored_directory_added_to_another_cluster_is_refused<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let mut backup = Vec::new();
+    quorate::write_backup(quorate::ClusterName::new("source").unwrap(), &Ledger(vec![9]), &mut backup)
+        .unwrap();
+    let cluster = NewCluster { name: "ledger".to_owned(), members: vec![NodeId(1), NodeId(2)] };
+    let to = (NodeId(2), log(dir.path(), "2"));
+    restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
+    let one = local_node(&network, "ledger", 1, &[1], Ledger::default()).storage(MemoryLog::new());
+    let one = one.engine::<E>().start().unwrap();
+    one.add_learner(2, "").await.unwrap();
+    let two = start::<E>(&network, 2, log(dir.path(), "2"));
+    let refusal = warning(&two, "belongs to another cluster").await;
+    assert!(refusal.contains(&id_of(&one).await.to_string()), "{refusal}");
+    assert_eq!(two.cluster_id(), None);
+    stop([two, one]).await;
+}

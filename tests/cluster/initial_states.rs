@@ -1,0 +1,208 @@
+//! All replicas start from the same state, whether it comes from memory, from a database or from a backup.
+
+use std::collections::HashMap;
+use std::io::{Cursor, Read};
+use std::sync::{Arc, Mutex};
+
+use futures::future::join_all;
+use quorate::{
+    ApplyContext, ClusterId, ClusterName, Engine, Failure, FileLog, Index, LocalNetwork, NewCluster, Node,
+    NodeConfig, NodeId, SerdeSnapshot, StateMachine, restore_backup, snapshot_with_serde, write_backup,
+};
+use serde::{Deserialize, Serialize};
+use tests::nodes::{local_node, lone_node};
+use tests::{stop, wait_while};
+
+use crate::identity::warning;
+use crate::ledger::{Ledger, SHORT_SEGMENTS, number};
+
+const DIFFERS: &str = "was given another state than the initial members";
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Accounts(HashMap<String, u64>);
+
+impl StateMachine for Accounts {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+    snapshot_with_serde!();
+}
+
+/// A state machine with a database of its own: memory that outlives the node.
+#[derive(Clone, Default)]
+struct Database(Arc<Mutex<Tables>>);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Tables {
+    applied: Index,
+    rows: Vec<u64>,
+    cluster: Option<ClusterId>,
+}
+
+impl Database {
+    fn with(rows: &[u64]) -> Self {
+        Self(Arc::new(Mutex::new(Tables { rows: rows.to_vec(), ..Tables::default() })))
+    }
+
+    fn rows(&self) -> Vec<u64> {
+        self.0.lock().unwrap().rows.clone()
+    }
+}
+
+impl StateMachine for Database {
+    type Command = u64;
+    type Response = ();
+    type Snapshot = SerdeSnapshot<Tables>;
+
+    fn apply(&mut self, at: ApplyContext, row: u64) {
+        let mut tables = self.0.lock().unwrap();
+        tables.applied = at.index;
+        tables.rows.push(row);
+    }
+
+    fn applied(&self) -> Option<Index> {
+        Some(self.0.lock().unwrap().applied)
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.0.lock().unwrap().cluster
+    }
+
+    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
+        self.0.lock().unwrap().cluster = id;
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        SerdeSnapshot(self.0.lock().unwrap().clone())
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        *self.0.lock().unwrap() = Self::Snapshot::read_from(from)?;
+        Ok(())
+    }
+}
+
+/// A node of a cluster with the initial members 1 to 3, which takes no snapshots by policy.
+fn member<E: Engine, S: StateMachine>(network: &LocalNetwork, id: u64, machine: S) -> Node<S> {
+    let node = local_node(network, "given", id, &[1, 2, 3], machine).engine::<E>();
+    node.config(NodeConfig::default().snapshot_every_bytes(0)).start().unwrap()
+}
+
+async fn assert_no_bootstrap<S: StateMachine>(nodes: [Node<S>; 3]) {
+    join_all(nodes.iter().map(|node| warning(node, DIFFERS))).await;
+    assert!(
+        nodes
+            .iter()
+            .all(|node| node.cluster_id().is_none() && node.status().applied == node.status().snapshot)
+    );
+    stop(nodes).await;
+}
+
+pub(crate) async fn given_state_without_automatic_snapshots_reaches_a_new_member<E: Engine>() {
+    let network = LocalNetwork::new();
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger(vec![7])));
+    nodes[0].propose(number(8)).await.unwrap();
+    let joined = member::<E, _>(&network, 4, Ledger::default());
+    nodes[0].add_learner(4, "").await.unwrap();
+    assert_eq!(joined.read(|ledger| ledger.0.clone()).await, Ok(vec![7, 8]));
+    stop(nodes.into_iter().chain([joined])).await;
+}
+
+pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
+    let network = LocalNetwork::new();
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with(&[7])));
+    nodes[0].propose(8).await.unwrap();
+    let joined = member::<E, _>(&network, 4, Database::default());
+    nodes[0].add_learner(4, "").await.unwrap();
+    assert_eq!(joined.read(Database::rows).await, Ok(vec![7, 8]));
+    assert_eq!(joined.read(Database::cluster_id).await, Ok(nodes[0].cluster_id()));
+    stop(nodes.into_iter().chain([joined])).await;
+}
+
+pub(crate) async fn database_on_one_initial_member_only_prevents_the_bootstrap<E: Engine>() {
+    let network = LocalNetwork::new();
+    let rows = |id| if id == 1 { &[7][..] } else { &[] };
+    assert_no_bootstrap([1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with(rows(id))))).await;
+}
+
+pub(crate) async fn states_with_the_same_bytes_in_another_order_prevent_the_bootstrap<E: Engine>() {
+    let network = LocalNetwork::new();
+    let accounts = |alice, bob| Accounts([("alice".to_owned(), alice), ("bob".to_owned(), bob)].into());
+    let given = [(1, accounts(7, 5)), (2, accounts(7, 5)), (3, accounts(5, 7))];
+    assert_no_bootstrap(given.map(|(id, state)| member::<E, _>(&network, id, state))).await;
+}
+
+pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {
+    let network = LocalNetwork::new();
+    let accounts = || Accounts((0..100).map(|number| (number.to_string(), number)).collect());
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, accounts()));
+    assert_eq!(nodes[0].read(|accounts| accounts.0.len()).await, Ok(100));
+    stop(nodes).await;
+}
+
+pub(crate) async fn different_backups_prevent_the_bootstrap<E: Engine>() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let log = |id: u64| FileLog::open_with(dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+    let cluster = NewCluster { name: "given".to_owned(), members: [1, 2, 3].map(NodeId).into() };
+    for (id, state) in [(1, 5), (2, 5), (3, 6)] {
+        let mut backup = Vec::new();
+        write_backup(ClusterName::new("source").unwrap(), &Ledger(vec![state]), &mut backup).unwrap();
+        let to = (NodeId(id), log(id));
+        restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
+    }
+    let node = |id| local_node(&network, "given", id, &[1, 2, 3], Ledger::default()).storage(log(id));
+    assert_no_bootstrap([1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap())).await;
+}
+
+pub(crate) async fn new_member_with_a_state_in_a_cluster_that_began_empty_stops<E: Engine>() {
+    let network = LocalNetwork::new();
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger::default()));
+    let joined = member::<E, _>(&network, 4, Ledger(vec![7]));
+    nodes[0].add_learner(4, "").await.unwrap();
+    wait_while(|| joined.status().stopped.is_none()).await;
+    let status = joined.status();
+    assert!(status.stopped.as_ref().unwrap().contains("start it with an empty state machine"), "{status:?}");
+    assert_eq!(status.applied, Index::ZERO);
+    stop(nodes).await;
+}
+
+pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_again<E: Engine>() {
+    let network = LocalNetwork::new();
+    let [one, two, three] = [1, 2, 3].map(|id| member::<E, _>(&network, id, Ledger(vec![7])));
+    three.read(|_| ()).await.unwrap();
+    three.shutdown().await;
+    let three = local_node(&network, "given", 3, &[], Ledger::default()).engine::<E>().start().unwrap();
+    while one.propose(number(8)).await.is_err() {}
+    warning(&three, "is known by another disk").await;
+    assert_eq!((three.status().last, three.cluster_id()), (Index::ZERO, None));
+    one.remove(3).await.unwrap();
+    one.add_learner(3, "").await.unwrap();
+    let expected = one.read(|ledger| ledger.0.clone()).await.unwrap();
+    assert_eq!(three.read(|ledger| ledger.0.clone()).await, Ok(expected));
+    stop([one, two, three]).await;
+}
+
+pub(crate) async fn database_of_another_cluster_is_refused_with_both_ids<E: Engine>() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name: &str, database: &Database| {
+        let log = FileLog::open_with(dir.path().join(name), SHORT_SEGMENTS).unwrap();
+        lone_node("given", database.clone()).storage(log).engine::<E>().start()
+    };
+    let (own, other, mut ids) = (Database::default(), Database::default(), Vec::new());
+    for (name, database, rows) in [("own", &own, 1..4), ("other", &other, 8..9)] {
+        let node = start(name, database).unwrap();
+        for row in rows {
+            node.propose(row).await.unwrap();
+        }
+        ids.push(node.cluster_id().unwrap().to_string());
+        node.shutdown().await;
+    }
+    let refusal = start("own", &other).unwrap_err().to_string();
+    assert!(ids.iter().all(|id| refusal.contains(id)), "{refusal}");
+    let node = start("own", &own).unwrap();
+    assert_eq!(node.read(Database::rows).await, Ok(vec![1, 2, 3]));
+    node.shutdown().await;
+}
