@@ -1,0 +1,155 @@
+"""Builds the released programs and the project's own programs from this checkout, and programs of a release from the git history."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import tomllib
+from pathlib import Path
+
+from common import HERE
+
+FEATURES = ["raft", "multi-paxos", "paxos", "tcp", "tls", "file", "client", "metrics"]
+# What the programs need beside the project, as of the release.
+OTHERS = {
+    "async-trait": ("0.1", []),
+    "bytes": ("1.11", ["serde"]),
+    "crc32c": ("0.6", []),
+    "hmac": ("0.13", []),
+    "metrics-util": ("0.20", ["debugging"]),
+    "serde": ("1", ["derive"]),
+    "serde_json": ("1", []),
+    "sha2": ("0.11", []),
+    "tempfile": ("3", []),
+    "tokio": ("1.44", ["full"]),
+}
+# The programs that the project ships: the variable that names a program that is built already, and how to build it otherwise.
+SHIPPED = {
+    "quorate-kv": ("KV", ["-p", "quorate-kv", "--all-features"]),
+    "quorate": ("QUORATE", ["-p", "quorate-cli"]),
+    "quorate-etcd": ("QUORATE_ETCD", ["-p", "quorate-etcd"]),
+    "quorate-log": ("QUORATE_LOG", ["-p", "quorate-storage-file", "--features", "tool"]),
+}
+
+
+def toml(value):
+    """A value as inline TOML."""
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{json.dumps(key)} = {toml(each)}" for key, each in value.items()) + " }"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(toml, value)) + "]"
+    return json.dumps(str(value) if isinstance(value, Path) else value)
+
+
+def metadata_of(directory):
+    printed = subprocess.run(["cargo", "metadata", "--format-version=1", "--no-deps"], stdout=subprocess.PIPE, cwd=directory)
+    if printed.returncode != 0:
+        raise SystemExit("run this from the project's root")
+    return json.loads(printed.stdout)
+
+
+def directory_of(package):
+    return Path(package["manifest_path"]).parent
+
+
+def dependency_of(listed):
+    """A dependency of `cargo metadata`, as a manifest states it."""
+    source = {"path": listed["path"]} if "path" in listed else {"version": listed["req"]}
+    return {"package": listed["name"], **source, "features": listed["features"], "optional": listed["optional"],
+            "default-features": listed["uses_default_features"]}
+
+
+class Build:
+    """The checkout in the current directory, and the programs that are built from it."""
+
+    def __init__(self):
+        self.root = Path.cwd()
+        metadata = metadata_of(self.root)
+        self.packages = {package["name"]: package for package in metadata["packages"]}
+        if "quorate" not in self.packages:
+            raise SystemExit("run this from the project's root")
+        self.target = Path(metadata["target_directory"])
+        self.errors, self.deprecated, self.executables = {}, {}, {}
+        # CI builds third-party crates with the features of `unified`. With the same features they are not built again.
+        self.is_unified = "unified" in os.environ.get("QUORATE_CARGO_OPTIONS", "").split()
+
+    def programs(self):
+        """Builds each released program by itself: a compile error in one does not keep the others from running. Returns their names."""
+        sources = sorted((HERE / "programs").glob("*.rs"))
+        text = "".join(source.read_text() for source in sources)
+        dependencies = {name: {"path": directory_of(package)} for name, package in self.packages.items()
+                        if name.startswith("quorate") and re.search(rf"\b{name.replace('-', '_')}\b", text)}
+        dependencies["quorate"]["features"] = FEATURES
+        for name, (version, features) in OTHERS.items():
+            dependencies[name] = {"version": version, "features": features, "default-features": name != "metrics-util"}
+        binaries = [{"name": source.stem, "path": source} for source in sources]
+        self.package("released", "0.0.0", {"dependencies": dependencies, "bin": binaries})
+        return [source.stem for source in sources]
+
+    def shipped(self, program):
+        """The path of a program of `SHIPPED`."""
+        variable, options = SHIPPED[program]
+        if variable in os.environ:
+            return os.path.abspath(os.environ[variable])
+        if program not in self.executables:
+            self.cargo(*options, *(["-p", "unified"] if self.is_unified else []))
+        return self.executable(program)
+
+    def released(self, commit, package, program, features):
+        """The path of a program as it was at a commit. None if this checkout lacks the commit."""
+        source = self.target / "releases" / commit
+        if not source.exists():
+            archive = subprocess.run(["git", "archive", commit], capture_output=True, cwd=self.root)
+            if archive.returncode != 0:
+                return None
+            unfinished = source.with_suffix(".new")
+            unfinished.mkdir(parents=True, exist_ok=True)
+            subprocess.run(["tar", "-x", "-C", unfinished], input=archive.stdout, check=True)
+            unfinished.rename(source)
+        # A package of its own gives the program another name. So it can share the target directory, and the third-party crates in it.
+        old = next(each for each in metadata_of(source)["packages"] if each["name"] == package)
+        name = f"{program}-{commit}"
+        dependencies = {each["rename"] or each["name"]: dependency_of(each) for each in old["dependencies"] if each["kind"] is None}
+        if any("lib" in target["kind"] for target in old["targets"]):
+            dependencies[package] = {"path": directory_of(old), "features": features}
+        main = next(target["src_path"] for target in old["targets"] if target["name"] == program)
+        self.package(name, old["version"], {
+            "dependencies": dependencies, "features": {**old["features"], "default": features}, "bin": [{"name": name, "path": main}],
+        })
+        return self.executable(name)
+
+    def executable(self, name):
+        if name not in self.executables:
+            raise RuntimeError(f"{name} does not compile\n" + self.errors.get(name, "".join(self.errors.values())))
+        return self.executables[name]
+
+    def package(self, name, version, tables):
+        """Builds a package outside of the workspace, with the versions and the profile of the workspace."""
+        directory = self.target / name
+        directory.mkdir(parents=True, exist_ok=True)
+        if self.is_unified:
+            tables["dependencies"]["unified"] = {"path": directory_of(self.packages["unified"])}
+        profile = tomllib.loads((self.root / "Cargo.toml").read_text())["profile"]["dev"]
+        manifest = {"workspace": {}, "package": {"name": name, "version": version, "edition": "2024"}, "profile": {"dev": profile}, **tables}
+        (directory / "Cargo.toml").write_text("".join(f"{key} = {toml(value)}\n" for key, value in manifest.items()))
+        shutil.copyfile(self.root / "Cargo.lock", directory / "Cargo.lock")
+        self.cargo("--keep-going", "--manifest-path", directory / "Cargo.toml")
+
+    def cargo(self, *words):
+        command = ["cargo", "build", "--message-format=json", "--target-dir", self.target, *words]
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.root)
+        for line in process.stdout:
+            said = json.loads(line) if line.startswith("{") else {}
+            name = said.get("target", {}).get("name", "")
+            if said.get("executable"):
+                self.executables[name] = said["executable"]
+            message = said.get("message") or {}
+            if said.get("reason") != "compiler-message":
+                continue
+            if message["level"] == "error":
+                self.errors.setdefault(name, message["rendered"])
+            elif (message.get("code") or {}).get("code") == "deprecated" and "/released#" in said["package_id"]:
+                what = message["message"].split("`")[1]
+                self.deprecated[what] = self.deprecated.get(what, 0) + 1
+        process.wait()

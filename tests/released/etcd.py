@@ -1,0 +1,226 @@
+"""The released flags, data directories and snapshot files of `quorate-etcd`."""
+
+import http.client
+import json
+import os
+import socket
+import ssl
+import subprocess
+import tempfile
+from pathlib import Path
+
+from common import CERTIFICATES, ENGINES, PATIENCE, Processes, expect, free_ports, reserved, wait_for
+from etcd_client import call, stream
+
+ALL_KEYS = {1: b"\0", 2: b"\0"}
+LEASE, LEASE_SECONDS = 77, 3_000_000_000
+# Flags of etcd that are accepted, and have no effect.
+IGNORED = """
+    snapshot-count max-snapshots max-wals quota-backend-bytes backend-batch-interval backend-batch-limit backend-bbolt-freelist-type
+    bootstrap-defrag-threshold-megabytes snapshot-catchup-entries max-learners wait-cluster-ready-timeout downgrade-check-time
+    v2-deprecation raft-read-timeout raft-write-timeout max-concurrent-streams grpc-keepalive-min-time grpc-keepalive-interval
+    grpc-keepalive-timeout watch-progress-notify-interval warning-apply-duration warning-unary-request-duration compaction-batch-limit
+    compaction-sleep-interval corrupt-check-time compact-hash-check-time feature-gates logger log-format log-outputs
+    log-rotation-config-json metrics distributed-tracing-address distributed-tracing-service-name distributed-tracing-instance-id
+    distributed-tracing-sampling-rate auth-token cors host-whitelist client-cert-file client-key-file self-signed-cert-validity
+    cipher-suites tls-min-version tls-max-version""".split()
+IGNORED_SWITCHES = """
+    txn-mode-write-with-shared-buffer stop-grpc-service-on-defrag enable-log-rotation disable-log-sampling enable-distributed-tracing
+    socket-reuse-address pre-vote strict-reconfig-check initial-election-tick-advance experimental-initial-corrupt-check
+    compact-hash-check-enabled enable-lease-checkpoint enable-lease-checkpoint-persist memory-mlock enable-pprof
+    peer-skip-client-san-verification peer-client-cert-auth""".split()
+# Switches that are accepted only if they are off.
+OFF = "auto-tls peer-auto-tls socket-reuse-port enable-v2 enable-grpc-gateway unsafe-no-fsync force-new-cluster".split()
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
+
+
+class Members:
+    """The members n1, n2, ... of one cluster, with these addresses for each other."""
+
+    def __init__(self, processes, program, directory, engine, addresses):
+        self.processes, self.program, self.directory, self.engine = processes, program, directory, engine
+        self.peers = {f"n{number}": f"http://{address}" for number, address in enumerate(addresses, 1)}
+        self.ports, self.running = free_ports(len(addresses)), []
+
+    def flags(self):
+        cluster = ",".join(f"{name}={url}" for name, url in self.peers.items())
+        for (name, url), port in zip(self.peers.items(), self.ports):
+            yield ["--name", name, "--data-dir", self.directory / name, "--engine", self.engine, "--bcrypt-cost", "4",
+                   "--listen-client-urls", f"http://127.0.0.1:{port}", "--listen-peer-urls", url, "--initial-cluster", cluster,
+                   "--initial-cluster-token", self.directory.name]
+
+    def restore(self, snapshot):
+        for flags in self.flags():
+            ran = subprocess.run([self.program, "restore", snapshot, *flags], capture_output=True, text=True, env=ENVIRONMENT, timeout=PATIENCE)
+            expect(f"the exit code of restore, which printed {ran.stderr!r},", 0, ran.returncode)
+
+    def __enter__(self):
+        self.running = [self.processes.start(self.program, *flags, env=ENVIRONMENT) for flags in self.flags()]
+        for process, port in zip(self.running, self.ports):
+            wait_until_healthy(self.processes, process, lambda port=port: get(port, "/health"))
+        return self
+
+    def __exit__(self, failure, *_):
+        for process in self.running if failure is None else []:
+            expect("the exit code of a member", 0, self.processes.stop(process))
+
+
+def get(port, path, tls=None):
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+    try:
+        if tls:
+            connection.sock = tls.wrap_socket(socket.create_connection(("127.0.0.1", port), PATIENCE), server_hostname="node-1.released.quorate")
+        connection.request("GET", path)
+        return connection.getresponse().read().decode()
+    finally:
+        connection.close()
+
+
+def wait_until_healthy(processes, process, get_health):
+    def attempt():
+        if process.poll() is None:
+            expect("/health", "true", json.loads(get_health())["health"])
+
+    wait_for("a healthy member", attempt)
+    if process.poll() is not None:
+        raise RuntimeError(f"a member has ended: {processes.words_of(process)}")
+
+
+def log_in(port, user):
+    return call(port, "Auth/Authenticate", {1: user, 2: f"password of {user}"}).text(2)
+
+
+def fill(port, prefix, token):
+    """Writes keys with a history, a lease, a role and a user."""
+    lease = LEASE + len(prefix)
+    for method, request in [
+        ("KV/Put", {1: f"{prefix}/limit", 2: "100"}),
+        ("KV/Put", {1: f"{prefix}/deleted", 2: "x"}),
+        ("KV/Txn", {1: {1: 0, 2: 3, 3: f"{prefix}/limit", 7: "100"}, 2: {2: {1: f"{prefix}/limit", 2: "200"}}}),
+        ("KV/DeleteRange", {1: f"{prefix}/deleted"}),
+        ("Lease/LeaseGrant", {1: LEASE_SECONDS, 2: lease}),
+        ("KV/Put", {1: f"{prefix}/leased", 2: "alive", 3: lease}),
+        ("Auth/RoleAdd", {1: prefix}),
+        ("Auth/RoleGrantPermission", {1: prefix, 2: {1: 2, 2: f"{prefix}/", 3: f"{prefix}0"}}),
+        ("Auth/UserAdd", {1: prefix, 2: f"password of {prefix}"}),
+        ("Auth/UserGrantRole", {1: prefix, 2: prefix}),
+    ]:
+        call(port, method, request, token)
+
+
+def state_of(port):
+    """The keys at each revision, the leases and the accounts, as clients see them."""
+    token = log_in(port, "root")
+
+    def keys_at(revision):
+        responses = stream(port, "KV/Range", {**ALL_KEYS, 4: revision}, token)
+        return [f"{pair.text(1)}={pair.text(5)}, created {pair.number(2)}, modified {pair.number(3)}, version {pair.number(4)}, "
+                f"lease {pair.number(6)}" for pair in responses[0].messages(2)] if responses else "compacted"
+
+    def lease_of(id):
+        lease = call(port, "Lease/LeaseTimeToLive", {1: id, 2: 1}, token)
+        return [id, lease.number(4), lease.texts(5)]
+
+    def user_of(name):
+        own = log_in(port, name)
+        readable = [key for key in ("log/limit", "snapshot/limit") if stream(port, "KV/Range", {1: key}, own)]
+        return [name, call(port, "Auth/UserGet", {1: name}, token).texts(2), readable]
+
+    revision = call(port, "KV/Range", ALL_KEYS, token).messages(1)[0].number(3)
+    return {
+        "revision": revision,
+        "keys": {str(at): keys_at(at) for at in (2, 3, revision)},
+        "leases": sorted(lease_of(lease.number(1)) for lease in call(port, "Lease/LeaseLeases", {}, token).messages(2)),
+        "users": [user_of(name) for name in call(port, "Auth/UserList", {}, token).texts(2)],
+        "anonymous reads": bool(stream(port, "KV/Range", ALL_KEYS)),
+    }
+
+
+def identity_of(port):
+    """The IDs of the cluster and of its members, which clients and tools store."""
+    listed = call(port, "Cluster/MemberList", {1: 1}, log_in(port, "root"))
+    members = sorted([member.text(2), f"{member.number(1):x}", member.texts(3)] for member in listed.messages(2))
+    return {"cluster": f"{listed.messages(1)[0].number(1):x}", "members": members}
+
+
+def alone(processes, program, directory, engine):
+    return Members(processes, program, directory, engine, [f"127.0.0.1:{free_ports(1)[0]}"])
+
+
+def write_directory(program, directory, engine):
+    """Writes a snapshot file, and the directories of 3 members. On Multi-Paxos they begin with that file, and so have a snapshot."""
+    # A member's ID is derived from its address. So the addresses are fixed, and below the ports that the system hands out.
+    addresses = [f"127.61.{ENGINES.index(engine) + 1}.{host}:17000" for host in (1, 2, 3)]
+
+    def begin(port):
+        fill(port, "snapshot", None)
+        call(port, "KV/Compact", {1: 3})
+        call(port, "Auth/UserAdd", {1: "root", 2: "password of root"})
+        call(port, "Auth/RoleAdd", {1: "root"})
+        call(port, "Auth/UserGrantRole", {1: "root", 2: "root"})
+        call(port, "Auth/AuthEnable", {})
+
+    with reserved(addresses), Processes() as processes, tempfile.TemporaryDirectory() as scratch:
+        members, expected = Members(processes, program, directory / "cluster", engine, addresses), {}
+        if engine == "multi-paxos":
+            with alone(processes, program, Path(scratch), engine) as source:
+                begin(source.ports[0])
+                pieces = stream(source.ports[0], "Maintenance/Snapshot", {}, log_in(source.ports[0], "root"))
+                (directory / "snapshot.db").write_bytes(b"".join(blob for piece in pieces for blob in piece.all(3)))
+                expected["snapshot"] = state_of(source.ports[0])
+            members.restore(directory / "snapshot.db")
+        with members:
+            port = members.ports[0]
+            if "snapshot" not in expected:
+                begin(port)
+            fill(port, "log", log_in(port, "root"))
+            return {"etcd": {"engine": engine, "addresses": addresses, "identity": identity_of(port), "state": state_of(port), **expected}}
+
+
+def open_directory(program, directory, expected):
+    # PLACE would show that the directories are copies, and no flag accepts a copy. A log without this file is accepted.
+    for place in directory.glob("cluster/*/log/PLACE"):
+        place.unlink()
+    with reserved(expected["addresses"]), Processes() as processes:
+        with Members(processes, program, directory / "cluster", expected["engine"], expected["addresses"]) as members:
+            for port in members.ports:
+                expect("the identity of the cluster", expected["identity"], identity_of(port))
+                expect("the state of a member", expected["state"], state_of(port))
+            written = call(port, "KV/Put", {1: "log/later", 2: "1"}, log_in(port, "log"))
+            expect("the next revision", expected["state"]["revision"] + 1, written.messages(1)[0].number(3))
+        if "snapshot" in expected:
+            restored = alone(processes, program, directory / "restored", expected["engine"])
+            restored.restore(directory / "snapshot.db")
+            with restored:
+                expect("the restored state", expected["snapshot"], state_of(restored.ports[0]))
+
+
+def flags(program):
+    """Starts a member with every flag that was accepted, in each spelling."""
+    with Processes() as processes, tempfile.TemporaryDirectory(prefix="released-") as directory:
+        client, peer, metrics = free_ports(3)
+        data, secret, peer_url = Path(directory) / "data", Path(directory) / "secret", f"https://node-1.released.quorate:{peer}"
+        secret.write_text("known to all members of this check\n")
+        files = {"cert-file": "node-1.pem", "key-file": "node-1.key", "trusted-ca-file": "authority.pem"}
+        member = processes.start(
+            program, "-name", "n1", "--engine=multi-paxos", "--listen-client-urls", f"https://127.0.0.1:{client}",
+            "--advertise-client-urls", f"https://node-1.released.quorate:{client}", "--listen-peer-urls", f"https://127.0.0.1:{peer}",
+            "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"n1={peer_url}", "--initial-cluster-state", "new",
+            "--initial-cluster-token", "released", "--peer-secret-file", secret, "--heartbeat-interval", 50, "--election-timeout", 500,
+            "--auto-compaction-mode", "revision", "--auto-compaction-retention", 1000, "--client-cert-auth", "--auth-token-ttl", 600,
+            "--bcrypt-cost", 4, "--busy-poll=false", "--log-level", "warn",
+            *(f"--{side}{flag}={CERTIFICATES / file}" for side in ("", "peer-") for flag, file in files.items()),
+            *(word for flag in IGNORED for word in (f"--{flag}", 1)), *(f"--{flag}" for flag in IGNORED_SWITCHES),
+            *(f"--{flag}=false" for flag in OFF),
+            env={**ENVIRONMENT, "ETCD_DATA_DIR": data, "ETCD_LISTEN_METRICS_URLS": f"http://127.0.0.1:{metrics}", "ETCD_SERVICE_PORT": "1"})
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.load_verify_locations(CERTIFICATES / "authority.pem")
+        tls.load_cert_chain(CERTIFICATES / "node-2.pem", CERTIFICATES / "node-2.key")
+        wait_until_healthy(processes, member, lambda: get(client, "/health", tls))
+        expect("the version of the API", "3.6.0", json.loads(get(client, "/version", tls))["etcdcluster"])
+        expect("/readyz and /livez", ["ok\n"] * 2, [get(metrics, path) for path in ("/readyz", "/livez")])
+        expect("whether the metrics show a leader", True, "etcd_server_has_leader 1\n" in get(metrics, "/metrics"))
+        expect("the exit code", 0, processes.stop(member))
+        expect("whether the log is in ETCD_DATA_DIR", True, (data / "log" / "IDENTITY").exists())
+    version = subprocess.run([program, "--version"], capture_output=True, text=True, timeout=PATIENCE).stdout
+    expect(f"whether {version!r} names the version of etcd", True, "speaks as etcd 3." in version)
