@@ -21,6 +21,7 @@ use crate::units::{calling, listening, milliseconds, seconds};
 /// A replicated key-value store that speaks the Redis protocol. Without a subcommand: three nodes on this machine, for
 /// clients at the ports 6401 to 6403.
 #[derive(Clone, Debug, Parser)]
+#[command(display_name = env!("CARGO_BIN_NAME"), version)]
 #[command(name = "kv", args_conflicts_with_subcommands = true, args_override_self = true)]
 pub struct Options {
     #[command(subcommand)]
@@ -330,6 +331,13 @@ mod tests {
         };
         assert_eq!((node.listen.as_str(), node.peer_listen.as_str()), ("0.0.0.0:6401", "0.0.0.0:7000"));
         assert_eq!((node.common.limits.value_bytes_max, node.common.election_timeout_ms), (1 << 20, 2000));
+    }
+
+    #[test]
+    fn version_flag_alone_prints_name_and_version() {
+        let printed = Options::try_parse_from(["kv", "--version"]).expect_err("it starts nothing");
+        assert_eq!(printed.exit_code(), 0);
+        assert!(printed.to_string().ends_with(concat!("kv ", env!("CARGO_PKG_VERSION"), "\n")), "{printed}");
     }
 
     #[test]

@@ -110,6 +110,10 @@ fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
 }
 
 fn main() -> Result<(), Failure> {
+    if std::env::args().any(|argument| argument == "--version") {
+        println!("bank {}", env!("CARGO_PKG_VERSION"));
+        return Ok(());
+    }
     let (folder, network, (sender, reports)) = (tempfile::tempdir()?, LocalNetwork::new(), channel());
     let start = |id| start(id, folder.path(), &network, sender.clone());
     let mut members = MEMBERS.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;

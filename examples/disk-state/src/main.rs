@@ -117,6 +117,10 @@ impl Snapshot for Image {
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
+    if std::env::args().any(|argument| argument == "--version") {
+        println!("disk-state {}", env!("CARGO_PKG_VERSION"));
+        return Ok(());
+    }
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let mut arguments = std::env::args().skip(1);
     let id: u64 = arguments.next().ok_or("the first argument is the member's id")?.parse()?;

@@ -74,3 +74,13 @@ fn the_store_survives_kills_and_is_not_filled_again() {
         member.type_until("greeting", "hello 9");
     }
 }
+
+#[test]
+fn version_flag_alone_prints_name_and_version() {
+    let printed = Command::new(env!("CARGO_BIN_EXE_disk-state")).arg("--version").output().unwrap();
+    assert!(printed.status.success());
+    assert_eq!(
+        String::from_utf8_lossy(&printed.stdout),
+        concat!("disk-state ", env!("CARGO_PKG_VERSION"), "\n")
+    );
+}

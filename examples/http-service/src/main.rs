@@ -108,6 +108,7 @@ impl IntoResponse for Problem {
 }
 
 #[derive(Parser)]
+#[command(version)]
 struct Options {
     /// Which of the peers this member is, counted from 1
     id: u64,

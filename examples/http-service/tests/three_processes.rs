@@ -113,3 +113,13 @@ fn settings_survive_a_killed_member_and_a_restart_of_all() {
         assert_eq!(member.get("theme"), (200, setting("light", 2)));
     }
 }
+
+#[test]
+fn version_flag_alone_prints_name_and_version() {
+    let printed = Command::new(env!("CARGO_BIN_EXE_http-service")).arg("--version").output().unwrap();
+    assert!(printed.status.success());
+    assert_eq!(
+        String::from_utf8_lossy(&printed.stdout),
+        concat!("http-service ", env!("CARGO_PKG_VERSION"), "\n")
+    );
+}

@@ -17,7 +17,7 @@ use quorate_storage_file::tool::Command;
 /// Examines the log of a stopped node. Changes nothing. Ends with 0 if the log is sound, with 1 if it is refused, with 2 if it cannot be
 /// examined.
 #[derive(Parser)]
-#[command(version)]
+#[command(name = "quorate-log", version)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
