@@ -63,7 +63,7 @@ spec:
         fsGroup: 1000 # may write to the volume
       containers:
         - name: kv
-          image: registry.example.com/quorate-kv:0.1.0
+          image: registry.example.com/quorate-kv:0.1.2
           command: [quorate-kv]
           args:
             - node
