@@ -163,6 +163,11 @@ impl<E: Engine> Trio<E> {
         self.stalled = Some(id);
     }
 
+    /// All disks work again.
+    pub(crate) fn stall_none(&mut self) {
+        self.stalled = None;
+    }
+
     /// The disk that did nothing completes its writes. The receivers of the messages that its node then sends.
     #[cfg(feature = "raft")]
     pub(crate) fn end_stall(&mut self) -> Vec<u64> {

@@ -64,12 +64,14 @@ pub(crate) fn a_disk_of_another_bootstrap_is_refused<E: Engine>() {
     assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
 }
 
-/// Node 3 has answered the others, so that they could begin, and got no answers itself: to it and to the new disk this looks like a new
+/// Node 3 has answered the others, so that they could begin, and stopped before its first write: to it and to the new disk this looks like a new
 /// cluster whose node 2 was not started yet.
 pub(crate) fn an_initial_member_does_not_bootstrap_with_a_wiped_one<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
-    trio.deafen(3);
+    trio.stall(3);
     trio.decide(1, 1);
+    trio.start(3, trio.disk(3).clone());
+    trio.stall_none();
     assert!(!trio.disk(3).is_bootstrapped());
     trio.start_anew(1);
     trio.connect(&[1, 3]);

@@ -35,7 +35,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.apply.queue.hand_over(entry.record_len(), durable);
             if let Some(members) = membership_in(&entry) {
-                self.members.removal.learn(self.cx.now, entry.index, members);
+                self.members.learn(self.cx.now, entry.index, members);
             }
             if !self.members.is_steady() {
                 self.members.removal.reached(self.cx.now, next);

@@ -99,7 +99,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             message => {
-                self.members.query_store(from, cx);
+                if !message.is_discovery() {
+                    self.members.query_store(from, cx);
+                }
                 // Versions before 0.1.2 may answer no handshake, and have to learn that their disk is refused.
                 let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.

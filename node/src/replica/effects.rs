@@ -104,7 +104,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// A snapshot from a peer replaces everything up to its index.
     #[cold]
     fn install_snapshot(&mut self, mark: SnapshotMark) {
-        self.members.removal.learn(self.cx.now, mark.index, mark.membership.clone());
+        self.members.learn(self.cx.now, mark.index, mark.membership.clone());
         // It may contain proposals of its generation or an earlier one, which then never appear as entries.
         self.requests.proposals.end_covered_by_snapshot(mark.generation);
         self.log.commit = self.log.commit.max(mark.index);

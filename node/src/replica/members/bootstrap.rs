@@ -159,7 +159,7 @@ impl<O: Clone> Bootstrap<O> {
             let unready = names(&self.waits_for());
             return format!(
                 "the cluster is not bootstrapped yet: the initial members {unready} have not heard from all others; their status says which \
-                 connection is missing"
+                members they wait for"
             );
         }
         let (missing, them) = match &self.missing()[..] {

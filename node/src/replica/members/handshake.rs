@@ -5,7 +5,7 @@
 //! of a host, and with versions that have no cluster IDs.
 
 use consensus_api::mutation::mutated;
-use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId};
+use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
 
 use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};
@@ -60,6 +60,17 @@ impl<O: Clone> Members<O> {
             || self.handshakes.get(peer) == Some(&(store, Relation::SameCluster))
     }
 
+    /// That membership is committed, in that entry. The stores that it removes stay known, because their last messages need an answer.
+    pub(crate) fn learn(&mut self, now: Time, at: Index, members: Membership) {
+        let before = self.removal.members_as_of().1;
+        for member in before.members().filter(|member| !members.voters().contains(member)) {
+            if let Some(store) = before.store(member) {
+                self.handshakes.insert(member, (store, Relation::SameCluster));
+            }
+        }
+        self.removal.learn(now, at, members);
+    }
+
     /// Whether this member must not get entries yet: no store of it is recorded or has passed the handshake.
     pub(crate) fn lacks_handshake(&self, member: NodeId, in_force: &Membership, cx: &Context) -> bool {
         in_force.store(member).is_none()
@@ -93,6 +104,7 @@ impl<O: Clone> Members<O> {
                 self.send_hello(peer, &PeerMessage::Hello, cx);
             }
             (Relation::OtherCluster, _) if is_news => {
+                self.stores.refuse_quietly((peer, store), in_force);
                 cx.note(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
             }
             _ => {}

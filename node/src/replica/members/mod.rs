@@ -69,7 +69,8 @@ impl<O> Members<O> {
 
     pub(crate) fn pack(self) -> PackedMembers {
         let Self { admin, peers, stores, removal, before_log, mut handshakes, bootstrap: _, versions } = self;
-        handshakes.retain(|peer| removal.members_as_of().1.store(peer).is_none());
+        let members = removal.members_as_of().1;
+        handshakes.retain(|peer| members.contains(peer) && members.store(peer).is_none());
         let known = peers.known.clone();
         let (peers, stores) =
             ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));

@@ -48,6 +48,13 @@ impl StoreGuard {
         self.refused.is_empty() && self.own.is_none() && self.ahead.is_empty() && !self.is_substitute
     }
 
+    /// Lists a store of another cluster among the refused stores, if it sends as a member that has another store.
+    pub(super) fn refuse_quietly(&mut self, (node, found): (NodeId, StoreId), in_force: &Membership) {
+        if let Some(known) = in_force.store(node) {
+            self.refused.insert(node, StoreRefusal { node, known, found });
+        }
+    }
+
     pub(crate) fn refuses_none(&self) -> bool {
         self.refused.is_empty()
     }
@@ -99,7 +106,7 @@ impl<O: Clone> Members<O> {
         // An empty node has no cluster yet, and has to learn that its disk is refused.
         let is_empty = in_force.members().next().is_none();
         match (verdict, relation) {
-            (_, Relation::OtherCluster) => drop(self.stores.refused.remove(&from)),
+            (_, Relation::OtherCluster) => {}
             (StoreVerdict::KnownBy(known), _)
                 if !verdict.accepts(cx.identity.store) && (is_empty || relation == Relation::SameCluster) =>
             {

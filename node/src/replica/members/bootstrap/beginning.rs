@@ -49,6 +49,14 @@ impl<O: Clone> Bootstrap<O> {
         self.met.iter().filter(move |(_, met)| met.hello.is_some_and(is_unready)).map(|(member, _)| *member)
     }
 
+    /// A member that has reported that it is ready.
+    pub(super) fn ready_member(&self) -> Option<NodeId> {
+        self.met
+            .iter()
+            .find(|(_, met)| met.hello.is_some_and(|hello| hello.is_ready))
+            .map(|(member, _)| *member)
+    }
+
     /// How the cluster begins, if that is decided. All of `members` have answered, with the same state.
     pub(super) fn beginning(&self, identity: &Identity, members: Membership) -> Option<Beginning> {
         let origin = match self.hellos().find_map(|hello| hello?.origin) {
