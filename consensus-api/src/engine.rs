@@ -96,8 +96,8 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     }
 
     /// Whether `member` has answered this leader within the shortest election timeout. `None` if this node does not lead, or has not led
-    /// or been awake for that long. The node refuses a change of members that would leave too few reachable ones. By default all are reachable, and
-    /// nothing is refused.
+    /// or been awake for that long. The node refuses a change of members that would leave too few reachable ones. A voter is reachable if
+    /// this is `Some(true)`, which is the default, and the voter responds to a probe of the node.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let _ = member;
         Some(true)

@@ -124,6 +124,21 @@ pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: E
     members[leader].remove(dead.id()).await.unwrap();
 }
 
+pub(crate) async fn removal_from_a_resting_group_just_after_a_replica_failed_is_refused<E: Engine>() {
+    let hosts = local_hosts::<E>();
+    let members = group(&hosts, 1);
+    add(&members[0], 1).await;
+    wait_while(|| hosts.iter().any(|host| host.resting(1).is_none())).await;
+    let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
+    let (failed, healthy) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
+    failed.shutdown().await;
+    let refusal = healthy.remove(healthy.id()).await.unwrap_err().to_string();
+    assert!(refusal.contains(&format!("node {} does not answer", failed.id())), "{refusal}");
+    add(healthy, 1).await;
+    wait_while(|| hosts[leader].resting(1).is_none()).await;
+    healthy.remove(failed.id()).await.unwrap();
+}
+
 pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     let start = || {

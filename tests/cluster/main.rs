@@ -39,6 +39,7 @@ tests::on_every_engine! { tests::mount:
     hosts {
         groups_on_one_port_and_one_log_keep_apart_and_outlast_a_restart,
         idle_groups_rest_and_wake_for_a_request needs Leader,
+        removal_from_a_resting_group_just_after_a_replica_failed_is_refused needs MembershipChange,
         the_pulses_of_a_host_do_not_answer_for_its_dead_replica needs MembershipChange,
         a_host_whose_log_was_damaged_founds_no_group_alone,
         a_group_starts_once_and_again_after_it_has_stopped_or_was_removed,

@@ -98,7 +98,6 @@ pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
         while [0, gone].contains(&trio.leader_of(stays)) {
             trio.pass(STEP); // the next one is asked at once, when it cannot tell yet which members answer
         }
-        let remove = |node| AdminRequest::Remove { node: NodeId(node) };
         trio.ask(stays, remove(other));
         trio.pass(Duration::from_secs(10));
         let Some(Err(Error::Refused { reason })) = trio.last_administered() else {
@@ -117,4 +116,70 @@ pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
             end => assert!(matches!(end, Some(Err(Error::OutcomeUnknown { .. }))), "{}: {end:?}", E::NAME),
         }
     }
+}
+
+/// The first byte of a response to a clock query, which the leader uses as its probe.
+const CLOCK_READING: u8 = 15;
+
+fn remove(node: u64) -> AdminRequest {
+    AdminRequest::Remove { node: NodeId(node) }
+}
+
+fn refusal<E: Engine>(trio: &Trio<E>) -> &str {
+    match trio.last_administered() {
+        Some(Err(Error::Refused { reason })) => reason,
+        outcome => panic!("{}: {outcome:?}", E::NAME),
+    }
+}
+
+pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
+    for asks_leader in [true, false] {
+        let (mut trio, leader) = Trio::<E>::led();
+        let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        trio.connect(&[leader, healthy]);
+        trio.ask(if asks_leader { leader } else { healthy }, remove(healthy));
+        trio.pass(GOOD_TIME);
+        assert!(refusal(&trio).contains(&format!("node {failed} does not answer")), "{}", refusal(&trio));
+        trio.decide(leader, 2);
+        trio.carry_out(leader, remove(failed));
+    }
+}
+
+/// The response to the first request's probe arrives after the second request, and after its sender has failed.
+pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::led();
+    let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    trio.ask(leader, remove(leader));
+    trio.connect(&[leader, failed]);
+    trio.round();
+    trio.suspended = Some(leader);
+    trio.round();
+    trio.suspended = None;
+    trio.connect(&[leader]);
+    trio.ask(leader, remove(healthy));
+    trio.round();
+    trio.pass(STEP);
+    assert!(trio.replica(leader).engine().membership().is_voter(NodeId(healthy)));
+    assert_eq!(trio.replica(leader).standing().last, trio.replica(leader).standing().commit);
+}
+
+pub(crate) fn removal_whose_probes_are_lost_at_first_is_carried_out<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::led();
+    trio.ask(leader, remove(leader % 3 + 1));
+    assert!(trio.with_copies(CLOCK_READING, 0, |trio| trio.pass(STEP * 10)) > 0);
+    assert_eq!(trio.last_administered(), None);
+    trio.pass(GOOD_TIME);
+    assert_eq!(trio.last_administered(), Some(&Ok(())));
+}
+
+/// The learner has the whole log, so the engine considers it caught up.
+pub(crate) fn promotion_of_a_failed_learner_that_the_quorum_needs_is_refused<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::led();
+    trio.start_fourth(false);
+    trio.carry_out(leader, add(4));
+    trio.connect(&[leader, leader % 3 + 1]);
+    trio.ask(leader, AdminRequest::Promote { node: NodeId(4) });
+    trio.pass(Duration::from_secs(11));
+    assert!(refusal(&trio).contains("did not catch up"), "{}", refusal(&trio));
+    trio.decide(leader, 2);
 }

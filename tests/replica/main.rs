@@ -48,6 +48,10 @@ tests::on_every_engine! { tests::mount:
         a_lost_refusal_is_sent_again needs MembershipChange,
         a_member_that_is_cut_off_does_not_wait_for_the_end_of_a_change needs MembershipChange,
         who_is_needed_for_a_majority_is_not_removed needs MembershipChange,
+        removal_just_after_a_follower_failed_is_refused needs MembershipChange,
+        response_to_an_earlier_probe_confirms_no_quorum needs MembershipChange,
+        removal_whose_probes_are_lost_at_first_is_carried_out needs MembershipChange,
+        promotion_of_a_failed_learner_that_the_quorum_needs_is_refused needs MembershipChange,
     }
     forwarded {
         what_is_forwarded_and_comes_twice_is_taken_once needs Leader,

@@ -14,7 +14,7 @@ use crate::message::peer_message::GivenState;
 use crate::options::Options;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
-use crate::replica::members::admin_requests::silence::too_few_answer;
+use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, Verdict};
 use crate::replica::requests::proposals::Unawaited;
 use crate::replica::{ApplyWork, Replica};
 
@@ -168,9 +168,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.admin.take((request, true), ticket, self.engine.membership(), &mut self.cx);
     }
 
-    /// Hands admin requests to the leader, and ends those whose timeout is over.
+    /// Continues the quorum checks, hands admin requests to the leader, and ends those whose timeout is over.
     #[cold]
     pub(crate) fn run_admin_requests(&mut self) {
+        for check in self.members.admin.checks.take_all() {
+            self.continue_admin_request(check);
+        }
         let removed = self.removal().map(|removal| removal.at);
         for sequence in self.members.admin.run(self.engine.membership(), removed, &mut self.cx) {
             if let Some(request) = self.members.admin.hand_to_leader(sequence, &mut self.cx) {
@@ -199,26 +202,43 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn carry_out_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
-        let in_force = self.engine.membership();
-        let refused = match request.apply(in_force) {
+        let check = self.members.admin.checks.begin(id, request.clone(), &self.cx);
+        self.continue_admin_request(check);
+    }
+
+    /// Gives a request to the engine once its new quorum is confirmed. The request is applied to the current members at each call, because
+    /// they may change while it waits.
+    fn continue_admin_request(&mut self, check: QuorumCheck) {
+        let (id, in_force) = (check.id, self.engine.membership());
+        let outcome = match check.request.apply(in_force) {
+            _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => AdminOutcome::NotTaken,
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, in_force, &self.cx);
-                let is_forced = id.sequence & FORCED != 0;
-                let too_long = too_long(in_force, &next, &self.cx).map(AdminOutcome::Refused);
-                match too_long.or_else(|| too_few_answer(&self.engine, &next).filter(|_| !is_forced)) {
-                    Some(outcome) => outcome,
-                    None => {
+                let verdict = match too_long(in_force, &next, &self.cx) {
+                    Some(reason) => Verdict::Failed(AdminOutcome::Refused(reason)),
+                    None if id.sequence & FORCED != 0 => Verdict::Confirmed,
+                    None => check.verdict(&self.engine, &next, &self.cx),
+                };
+                match verdict {
+                    Verdict::Confirmed => {
                         return self.step(Event::ChangeMembership { proposal: id, membership: next });
                     }
+                    Verdict::Pending => {
+                        if self.members.admin.checks.keep(check, (in_force, &next), &mut self.cx) {
+                            return;
+                        }
+                        AdminOutcome::NotTaken
+                    }
+                    Verdict::Failed(outcome) => outcome,
                 }
             }
             Ok(None) => {
-                let to = if let AdminRequest::Transfer { to } = request { *to } else { None };
+                let to = if let AdminRequest::Transfer { to } = check.request { to } else { None };
                 return self.transfer_leadership(id, to);
             }
             Err(reason) => AdminOutcome::Refused(reason),
         };
-        self.members.end_request(id, refused, in_force, &mut self.cx);
+        self.members.end_request(id, outcome, in_force, &mut self.cx);
     }
 
     /// Called before this node stops: if it leads, it hands over leadership. [`is_quiet`](Self::is_quiet) reports whether that is still

@@ -95,6 +95,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Another member asks for this member's clocks, or reports its own. If this one leads and its clock is wrong, the other is to lead.
     pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
+        if !self.members.admin.checks.is_empty() {
+            self.members.admin.checks.receive(from, message, &self.cx);
+        }
         let can_hand_over = E::CAPABILITIES.leadership_transfer && !self.members.admin.handing_over;
         let (members, clocks) = (self.engine.membership(), &mut self.requests.forwarding.clocks);
         if clocks.hear((from, message), members, can_hand_over, &mut self.cx) {

@@ -7,7 +7,7 @@
 //! from time to time under the same id, and the leader takes it once.
 
 pub(crate) mod leader_side;
-pub(crate) mod silence;
+pub(crate) mod quorum_check;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +21,7 @@ use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::admin_dedup::AdminDedup;
 use crate::replica::members::admin_requests::leader_side::too_long;
+use crate::replica::members::admin_requests::quorum_check::QuorumChecks;
 use crate::replica::outputs::Action;
 use crate::replica::pause::Pause;
 use crate::replica::requests::proposals::{NODE_STOPPED, TIMED_OUT};
@@ -35,6 +36,8 @@ pub(crate) struct AdminRequests {
     waiting: BTreeMap<u64, PendingRequest>,
     /// What other nodes handed to this one.
     dedup: AdminDedup,
+    /// The requests that this leader has taken and not begun yet.
+    pub(crate) checks: QuorumChecks,
     /// Backoff after a refusal that is temporary.
     pause: Pause,
     /// Set while this node has no leader: if it still has none by then, the requests that were handed over end with an unknown outcome.
@@ -70,6 +73,7 @@ impl AdminRequests {
             sequence: 0,
             waiting: BTreeMap::new(),
             dedup: AdminDedup::default(),
+            checks: QuorumChecks::default(),
             pause: Pause::default(),
             led_by: Time::MAX,
             handing_over: false,
@@ -77,15 +81,24 @@ impl AdminRequests {
         }
     }
 
-    /// Whether an admin request of this node is under way.
+    /// Whether an admin request of this node is under way, or this leader is checking the quorum for a request.
     pub(crate) fn is_busy(&self) -> bool {
-        self.handing_over || !self.waiting.is_empty()
+        self.handing_over || !self.waiting.is_empty() || !self.checks.is_empty()
     }
 
     /// Whether a resting replica may drop it, because a new one would do the same.
     pub(crate) fn is_blank(&self) -> bool {
-        // The backoff and `led_by` concern only requests that wait.
-        let Self { sequence, waiting, dedup, pause: _, led_by: _, handing_over, handing_over_until } = self;
+        // The backoff and `led_by` concern only requests that wait. The request of each check is in `waiting` or `dedup`.
+        let Self {
+            sequence,
+            waiting,
+            dedup,
+            checks: _,
+            pause: _,
+            led_by: _,
+            handing_over,
+            handing_over_until,
+        } = self;
         let has_had_requests = *sequence > 0 || !waiting.is_empty() || !dedup.is_empty();
         !has_had_requests && !handing_over && *handing_over_until == Time::ZERO
     }
@@ -109,7 +122,7 @@ impl AdminRequests {
             Some(_) => waiting.end_by.min(waiting.repeat_at).min(self.led_by),
             None => waiting.lead_by.min(self.pause.ends_at()),
         });
-        ends.min().unwrap_or(Time::MAX)
+        ends.fold(self.checks.next_deadline(), Time::min)
     }
 
     /// The admin request certainly did not take effect: it is retried after a backoff, under a new id.
@@ -274,6 +287,7 @@ impl AdminRequests {
 
     /// Ends every admin request, because the node stops.
     pub(crate) fn fail(&mut self, error: &Error, cx: &mut Context) {
+        self.checks.take_all();
         for waiting in std::mem::take(&mut self.waiting).into_values() {
             cx.actions.push(Action::AnswerAdmin(waiting.ticket, Err(waiting.error(NODE_STOPPED, error))));
         }

@@ -1,0 +1,176 @@
+//! [`QuorumChecks`]: a leader confirms that a quorum of the new voters is reachable before it begins a membership change.
+//!
+//! With node 2 down, a cluster of 3 continues, but node 3 must not be removed: node 1 alone is no majority of nodes 1 and 2, so nothing
+//! could be committed any more. Recent contact is no proof, because node 2 may have failed since. So the leader probes the new voters, and
+//! counts only responses to probes that it sent after the request arrived.
+//!
+//! The probe is a [`ClockMessage::Query`]. Members of every release respond to it, and the response repeats the time of the query.
+
+use consensus_api::quorum::majority;
+use consensus_api::{Engine, Generation, Membership, NodeId, ProposalId, Refusal, Time};
+
+use crate::message::admin_request::{AdminOutcome, AdminRequest};
+use crate::message::peer_message::{ClockMessage, PeerMessage};
+use crate::replica::context::Context;
+use crate::replica::members::names;
+
+/// The most checks in progress. Further requests are retried by their senders.
+const CHECKS_MAX: usize = 64;
+/// How long a learner may take to respond, in multiples of `election_timeout_max`. The learner may still be starting, so it gets as much
+/// time as the engines give it during catch-up.
+const LEARNER_TIMEOUTS: u32 = 5;
+
+/// The admin requests that wait for responses from their new voters.
+#[derive(Default, Debug)]
+pub(crate) struct QuorumChecks {
+    checks: Vec<QuorumCheck>,
+    /// The time in the latest probe. Each probe has a later time, even if the clock has not advanced.
+    last_probe: Time,
+}
+
+/// The check for 1 admin request.
+#[derive(Debug)]
+pub(crate) struct QuorumCheck {
+    pub(crate) id: ProposalId,
+    pub(crate) request: AdminRequest,
+    /// The generation in which this node took the request.
+    pub(crate) generation: Generation,
+    arrived: Time,
+    /// Queries up to this time may have been sent before the request arrived.
+    stale_until: Time,
+    responded: Vec<NodeId>,
+    probe_at: Time,
+}
+
+/// The result of a check so far.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    /// The change may begin.
+    Confirmed,
+    /// Responses are outstanding.
+    Pending,
+    /// The request ends with this outcome.
+    Failed(AdminOutcome),
+}
+
+impl QuorumChecks {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.checks.is_empty()
+    }
+
+    pub(crate) fn next_deadline(&self) -> Time {
+        self.checks.iter().map(|check| check.probe_at).min().unwrap_or(Time::MAX)
+    }
+
+    /// Creates the check for a request that has just arrived.
+    pub(crate) fn begin(&self, id: ProposalId, request: AdminRequest, cx: &Context) -> QuorumCheck {
+        QuorumCheck {
+            id,
+            request,
+            generation: cx.standing.generation,
+            arrived: cx.now,
+            stale_until: cx.now.max(self.last_probe),
+            responded: Vec::new(),
+            probe_at: cx.now,
+        }
+    }
+
+    /// Removes and returns all checks, oldest first.
+    pub(crate) fn take_all(&mut self) -> Vec<QuorumCheck> {
+        std::mem::take(&mut self.checks)
+    }
+
+    /// Keeps a pending check, and probes the new voters once per heartbeat. Returns `false` if too many checks are in progress.
+    pub(crate) fn keep(
+        &mut self,
+        mut check: QuorumCheck,
+        (current, next): (&Membership, &Membership),
+        cx: &mut Context,
+    ) -> bool {
+        if self.checks.len() >= CHECKS_MAX {
+            return false;
+        }
+        if cx.now >= check.probe_at {
+            check.probe_at = cx.now + cx.options.timing.heartbeat;
+            self.last_probe = Time(cx.now.max(self.last_probe).0.saturating_add(1));
+            let probe = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: self.last_probe };
+            for voter in check.outstanding(current, next, cx.identity.node) {
+                cx.send(voter, PeerMessage::Clocks(probe));
+            }
+        }
+        self.checks.push(check);
+        true
+    }
+
+    /// Counts a message about clocks, if it responds to a query that was sent after a request arrived.
+    pub(crate) fn receive(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
+        let ClockMessage::Reading { incarnation, asked, .. } = message else { return };
+        for check in &mut self.checks {
+            let is_fresh = incarnation == cx.identity.incarnation && asked > check.stale_until;
+            if is_fresh && !check.responded.contains(&from) {
+                check.responded.push(from);
+            }
+        }
+    }
+}
+
+impl QuorumCheck {
+    /// The new voters that have not responded. A node that is no member yet needs no probe: it votes only after it has caught up.
+    fn outstanding(&self, current: &Membership, next: &Membership, leader: NodeId) -> Vec<NodeId> {
+        let is_outstanding =
+            |voter: &NodeId| *voter != leader && current.contains(*voter) && !self.responded.contains(voter);
+        next.voters().iter().copied().filter(is_outstanding).collect()
+    }
+
+    /// Decides whether the change to `next` may begin. A voter counts if it has responded to a probe and the engine has contact with it.
+    pub(crate) fn verdict(&self, engine: &impl Engine, next: &Membership, cx: &Context) -> Verdict {
+        let (current, voters) = (engine.membership(), next.voters());
+        if voters.is_empty() || voters == current.voters() {
+            return Verdict::Confirmed;
+        }
+        let (waited, timeout) = (cx.now.since(self.arrived), cx.options.timing.election_timeout_max);
+        let outstanding = self.outstanding(current, next, cx.identity.node);
+        let (mut silent, mut undecided, mut learners) = (Vec::new(), 0, Vec::new());
+        for &voter in voters {
+            let has_responded = !outstanding.contains(&voter);
+            match engine.hears(voter) {
+                _ if !current.is_voter(voter) => learners.extend((!has_responded).then_some(voter)),
+                Some(true) if has_responded => {}
+                Some(false) => silent.push(voter),
+                _ if !has_responded && waited >= timeout => silent.push(voter),
+                _ => undecided += 1,
+            }
+        }
+        let spare = voters.len().saturating_sub(quorum_size(engine, voters.len()));
+        if silent.len() + undecided + learners.len() <= spare {
+            return Verdict::Confirmed;
+        }
+        if silent.len() > spare {
+            return Verdict::Failed(AdminOutcome::Refused(refusal(&silent, voters)));
+        }
+        match learners.first().filter(|_| silent.len() + learners.len() > spare) {
+            Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
+                Verdict::Failed(AdminOutcome::Refused(Refusal::NotCaughtUp(learner).to_string()))
+            }
+            None if waited >= timeout => Verdict::Failed(AdminOutcome::NotTaken),
+            _ => Verdict::Pending,
+        }
+    }
+}
+
+/// How many of the new voters must be reachable. A configured commit quorum does not shrink with the cluster.
+fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
+    let configured = engine.commit_quorum();
+    let exceeds_majority = configured > majority(engine.membership().voters().len());
+    majority(voters).max(if exceeds_majority { configured.min(voters) } else { 0 })
+}
+
+fn refusal(silent: &[NodeId], voters: &[NodeId]) -> String {
+    let named = names(silent);
+    let (node, does, it) = if silent.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
+    format!(
+        "{node} {named} {does} not answer, and without {it} the voters that this leaves ({}) have no majority: nothing could \
+         be decided any more; start {node} {named} first, or remove {it} instead; an operator can force it",
+        names(voters)
+    )
+}
