@@ -16,6 +16,7 @@ options! {
         /// A host that does not answer within this time is passed over. Well above a round trip.
         probe_timeout: Duration = [500 ms] in [4 ms ..= 1 h],
         /// A new group that has not begun after this time, and waits for a host that is silent or does not run it, is founded anew without that host.
+        /// A split waits for a silent host, unless the host is draining.
         founding_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Moves that this host drives at once, and as many splits.
         changes_max: usize = [4] in [1 ..= 1024],

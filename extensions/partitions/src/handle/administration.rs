@@ -46,14 +46,21 @@ impl<S: Partition> Partitions<S> {
     /// while that is carried over. Nothing happens if a range begins with the key already, so the call can be repeated.
     ///
     /// # Errors
-    /// [`Error::Refused`] for fixed partitions. [`Error::Unavailable`] while the range is being split at another key, or no majority of its
-    /// hosts answers. Otherwise as for [`run`](Self::run).
+    /// [`Error::Refused`] for fixed partitions. [`Error::Unavailable`] while the range is being split at another key, or any of its hosts
+    /// does not answer: the upper half would have fewer voters than before. Otherwise as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (site, at) = (self.site(), at.into());
         let map = self.current_map().await?;
-        let placement = map.group_of(at.as_ref()).and_then(|group| map.placement(group));
-        let founders =
-            site.hosts_where(placement.map_or(&[], Placement::hosts), GroupId::ZERO, |_| true).await;
+        let partition = map.partition_of(at.as_ref());
+        let placement = partition.and_then(|partition| map.placement(partition.group));
+        let hosts = placement.map_or(&[][..], Placement::hosts);
+        let founders = site.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+        let begins_split = partition.is_some_and(|it| it.span.cut(&at).is_some() && it.split.is_none());
+        if let Some(silent) = hosts.iter().find(|host| begins_split && !founders.contains(host)) {
+            return Err(Error::unavailable(format!(
+                "host {silent} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
+            )));
+        }
         site.change(Change::Split { at: at.clone(), founders }).await?;
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }

@@ -1,9 +1,10 @@
 //! New groups. One begins only when all its founders have met, so it is given no keys before each of them has its first entry.
 
-use consensus_api::GroupId;
+use consensus_api::{GroupId, NodeId};
 use futures::future::join_all;
 
 use crate::error::Error;
+use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::partition::Partition;
@@ -35,7 +36,25 @@ pub(super) async fn replace<S: Partition>(site: &Site<S>, group: GroupId) -> Res
     if !placement.is_majority(&founders) {
         return Err(Error::unavailable(format!("no majority of the hosts of group {group} runs it")));
     }
+    if map.partition_in(group).is_none() {
+        wait_for_silent_hosts(site, &map, placement.hosts()).await?;
+    }
     site.change(Change::Refound { group, founders }).await
+}
+
+/// The new group of a split gets no keys before all its hosts vote, so founding it without a silent host gains nothing. It would also be a
+/// risk: a founded group is never given up, even if it loses its majority. The exception is a draining host, whose replica can move only
+/// after the group is founded.
+async fn wait_for_silent_hosts<S: Partition>(
+    site: &Site<S>,
+    map: &Map,
+    hosts: &[NodeId],
+) -> Result<(), Error> {
+    let answering = site.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+    match hosts.iter().find(|host| !answering.contains(host) && !map.is_draining(**host)) {
+        Some(host) => Err(Error::unavailable(format!("host {host} does not answer; start it, or drain it"))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn open<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {

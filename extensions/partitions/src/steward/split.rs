@@ -10,7 +10,6 @@ use crate::map::{Map, Split};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::router::Router;
-use crate::shard::Shard;
 use crate::shard::handover::{Parcel, Progress, Step};
 use crate::shard::request::{Order, step_bytes};
 use crate::span::Span;
@@ -27,8 +26,13 @@ pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) 
     let Some(Split { at, group: heir }) = split else { return Ok(()) };
     let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
     let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let (version, span) = replica.read(|shard| (shard.version(), shard.span().cloned())).await?;
+    // The old group serves the upper half until the heir has all its voters. A half that is sealed already is unavailable, and must not wait.
+    let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
+    if let Some(placement) = map.placement(heir).filter(|placement| !is_sealed && !placement.is_settled()) {
+        return Err(Error::unavailable(format!("group {heir} lacks a voter: it is {placement}")));
+    }
     // The upper half is still served while the heir cannot read it.
-    let version = replica.read(Shard::version).await?;
     if version > 0 {
         send_step(router, heir, &Step::Require(version)).await?;
     }

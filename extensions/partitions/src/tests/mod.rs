@@ -9,6 +9,7 @@ mod bugs;
 mod files;
 mod hosts;
 pub(crate) mod laws;
+mod redundancy;
 mod stories;
 mod storm;
 pub(crate) mod table;

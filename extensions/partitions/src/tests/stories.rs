@@ -32,10 +32,11 @@ macro_rules! told {
     )*};
 }
 
+pub(super) use told;
+
 told! {
     a_router_with_an_old_map_gives_no_wrong_answer => old_map,
     a_member_that_is_down_during_a_split_gets_both_halves_later => lagging_member,
-    a_group_whose_founder_dies_is_founded_anew_without_it => dead_founder,
     a_group_whose_founder_answers_but_does_not_run_it_is_founded_anew => idle_founder,
     a_sealed_half_survives_in_snapshots => blackout_with_a_sealed_half,
     the_votes_of_a_new_group_survive_a_blackout => blackout_after_the_first_votes,
@@ -89,11 +90,10 @@ pub(super) fn old_map<E: Tested>() -> Breaches {
 /// It misses the seal and the release, and is given the old group by a snapshot. In the end both groups need its vote.
 pub(super) fn lagging_member<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(2, Cast::quiet(3));
+    world.split_until(1, "i", Stage::Opening);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
     world.must(1, async |actor| actor.partitions.split("i").await);
-    let upper = world.group_of("i");
-    assert_eq!(world.map(1).placement(upper).unwrap().joining(), [NodeId(3)]);
     (0..3).for_each(|_| world.write_all(2));
     world.sim.start(3);
     world.must(3, async |actor| actor.partitions.settled().await);
@@ -103,18 +103,6 @@ pub(super) fn lagging_member<E: Tested>() -> Breaches {
     let lower = world.sim.app(3).unwrap().partitions.site().replica(world.group_of("a")).unwrap();
     let held = world.must(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
     assert_eq!(held.unwrap().to_string(), r#""".."i""#);
-    world.finish()
-}
-
-pub(super) fn dead_founder<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(3, Cast::quiet(3));
-    let first = world.split_until(1, "i", Stage::Founding);
-    world.sim.crash(3);
-    world.sim.run_for(5 * SECOND);
-    world.write_all(2);
-    world.must(1, async |actor| actor.partitions.split("i").await);
-    assert_ne!(world.group_of("i"), first);
-    world.write_all(2);
     world.finish()
 }
 

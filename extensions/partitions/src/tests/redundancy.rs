@@ -1,0 +1,88 @@
+//! A split while a host is down: no key ends up in a group with fewer voters.
+
+use consensus_api::NodeId;
+use quorate::{MultiPaxos, Raft};
+
+use super::actors::Actor;
+use super::assert_lawful;
+use super::stories::told;
+use super::world::{Breaches, Cast, SECOND, Tested, World};
+use crate::Error;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+
+told! {
+    split_while_a_host_is_down_is_refused => host_down,
+    split_whose_founder_fails_waits_and_survives_a_lost_log => failed_founder,
+    split_whose_founder_is_drained_completes_on_another_host => drained_founder,
+    split_recorded_with_a_majority_of_founders_seals_after_all_vote => majority_of_founders,
+}
+
+fn without_host_3<E: Tested>(seed: u64) -> World {
+    let mut world = World::filled::<E>(seed, Cast::quiet(3));
+    world.sim.crash(3);
+    world.sim.run_for(5 * SECOND);
+    world
+}
+
+/// Host 1 fails as soon as host 3 is back. All keys must stay available.
+fn swap_failed_host(mut world: World) -> Breaches {
+    world.sim.start(3);
+    world.must(3, async |actor| actor.partitions.ready().await);
+    world.sim.crash(1);
+    world.sim.run_for(5 * SECOND);
+    world.write_all(3);
+    world.finish()
+}
+
+fn host_down<E: Tested>() -> Breaches {
+    let mut world = without_host_3::<E>(20);
+    let outcome = world.on(1, async |actor| actor.partitions.split("i").await);
+    let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
+    assert!(reason.starts_with("host 3 does not answer"), "{reason}");
+    assert!(world.map(1).is_settled(), "the map has recorded nothing");
+    world.must(1, async |actor| actor.partitions.split("").await);
+    swap_failed_host(world)
+}
+
+/// While the split waits for host 3, host 1 loses its log of the new group.
+fn failed_founder<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(3, Cast::quiet(3));
+    world.split_until(1, "i", Stage::Founding);
+    world.sim.crash(3);
+    world.sim.run_for(15 * SECOND);
+    world.write_all(2);
+    let heir = world.map(1).partitions()[0].split.as_ref().expect("the split waits").group;
+    world.on(1, async move |actor| actor.lose_log(heir).await);
+    world.sim.kill(1);
+    let breaches = world.finish();
+    assert_eq!(world.map(1).partitions().len(), 2);
+    breaches
+}
+
+fn drained_founder<E: Tested>() -> Breaches {
+    let mut world = World::filled::<E>(21, Cast::quiet(4));
+    world.split_until(1, "i", Stage::Founding);
+    world.sim.crash(3);
+    world.sim.run_for(5 * SECOND);
+    world.must(1, async |actor| actor.partitions.drain(3).await);
+    world.sim.run_for(5 * SECOND);
+    assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
+    world.must(1, async |Actor { partitions, .. }| {
+        partitions.run(&partitions.plan().await?).await?;
+        partitions.split("i").await
+    });
+    assert_eq!(world.map(1).placement(world.group_of("i")).unwrap().to_string(), "on 1, 2, 4");
+    world.finish()
+}
+
+/// Hosts of version 0.1.1 record such splits.
+fn majority_of_founders<E: Tested>() -> Breaches {
+    let mut world = without_host_3::<E>(22);
+    let split = Change::Split { at: "i".into(), founders: vec![NodeId(1), NodeId(2)] };
+    world.must(1, async |actor| actor.partitions.site().change(split).await);
+    world.sim.run_for(10 * SECOND);
+    assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
+    world.must(1, async |actor| actor.write(vec!["h".into(), "i".into()]).await);
+    swap_failed_host(world)
+}
