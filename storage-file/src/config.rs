@@ -31,6 +31,10 @@ options! {
         /// The file system may renumber its files at any time, as FAT, exFAT and some network shares do. So a copy of the log cannot be
         /// detected and is not refused: make sure yourself that no older copy is ever used.
         files_renumbered: bool = [false] in [any],
+        /// New directories get mode 0700 and new files 0600. If `false`, the umask of the process alone limits their modes. Existing
+        /// directories and files keep their modes. It has no effect on a [`Folder`](crate::disk::Folder) that the caller has opened.
+        #[doc(alias("permissions", "umask"))]
+        owner_only: bool = [true] in [any],
     }
 }
 

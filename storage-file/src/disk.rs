@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -123,15 +123,22 @@ pub trait Lock: Send + Sync {}
 #[derive(Debug)]
 pub struct RealFolder {
     path: PathBuf,
+    /// See [`FileLogConfig::owner_only`](crate::FileLogConfig#structfield.owner_only).
+    owner_only: bool,
 }
 
 impl RealFolder {
-    /// Opens the folder at `path`. Creates it durably, with its parents, if missing.
+    /// Opens the folder at `path`. Creates it durably, with its parents, if missing. New directories get mode 0700 and new files 0600.
     pub fn open(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, true)
+    }
+
+    /// Like [`open`](Self::open). Without `owner_only`, the umask alone limits the modes of new directories and files.
+    pub fn open_with(path: &Path, owner_only: bool) -> io::Result<Self> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         if !path.is_dir() {
-            parent.map_or(Ok(()), |parent| Self::open(parent).map(drop))?;
-            match fs::create_dir(path) {
+            parent.map_or(Ok(()), |parent| Self::open_with(parent, owner_only).map(drop))?;
+            match fs::DirBuilder::new().mode(if owner_only { 0o700 } else { 0o777 }).create(path) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
@@ -142,13 +149,20 @@ impl RealFolder {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
-        Ok(Self { path: path.to_owned() })
+        Ok(Self { path: path.to_owned(), owner_only })
+    }
+
+    /// The options for a file that may have to be created.
+    fn file_options(&self) -> fs::OpenOptions {
+        let mut options = fs::File::options();
+        options.read(true).write(true).mode(if self.owner_only { 0o600 } else { 0o666 });
+        options
     }
 
     /// The folder at `path`, whether or not it exists.
     #[cfg(feature = "tool")]
     pub(crate) const fn unchecked(path: PathBuf) -> Self {
-        Self { path }
+        Self { path, owner_only: true }
     }
 }
 
@@ -222,8 +236,7 @@ impl Folder for RealFolder {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        let file = fs::File::options().read(true).write(true).create_new(true).open(self.path.join(name))?;
-        Ok(Arc::new(file))
+        Ok(Arc::new(self.file_options().create_new(true).open(self.path.join(name))?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -249,7 +262,7 @@ impl Folder for RealFolder {
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
-        Ok(Arc::new(Self::open(&self.path.join(name))?))
+        Ok(Arc::new(Self::open_with(&self.path.join(name), self.owner_only)?))
     }
 
     fn remove_folder(&self, name: &str) -> io::Result<()> {
@@ -257,8 +270,7 @@ impl Folder for RealFolder {
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
-        let path = self.path.join(name);
-        let file = fs::File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = self.file_options().create(true).truncate(false).open(self.path.join(name))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(Locked(file)))),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
@@ -337,56 +349,4 @@ impl File for fs::File {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::*;
-
-    /// For example a disk mounted below a root image: nothing in the image can be made durable, nor needs to be.
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_parent_whose_file_system_does_not_support_sync_is_accepted() {
-        let parent = fs::File::open("/proc").unwrap();
-        assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
-        RealFolder::open(Path::new("/proc/self")).unwrap();
-        assert!(
-            !is_unknown(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())),
-            "a disk that fails is not"
-        );
-    }
-
-    /// Root may read everything, so only other users see a difference.
-    #[test]
-    fn a_parent_that_is_writable_but_not_readable_is_accepted() {
-        let dir = tempfile::tempdir().unwrap();
-        let parent = dir.path().join("parent");
-        fs::create_dir(&parent).unwrap();
-        let allow = |mode| fs::set_permissions(&parent, fs::Permissions::from_mode(mode)).unwrap();
-        allow(0o300);
-        let opened = RealFolder::open(&parent.join("log"));
-        allow(0o700);
-        opened.unwrap();
-    }
-
-    #[test]
-    fn a_share_that_cannot_reach_into_its_disks_cache_is_synced_plainly() {
-        let failed = |errno: Errno| Err(io::Error::from(errno));
-        or_plainly(failed(Errno::NOTSUP), || Ok(())).unwrap();
-        or_plainly(failed(Errno::IO), || Ok(()))
-            .expect_err("after a failed sync a second one proves nothing");
-        or_plainly(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
-    }
-
-    #[test]
-    fn a_child_process_that_inherited_a_locked_file_does_not_hold_the_lock() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = fs::File::create(dir.path().join("LOCK")).unwrap();
-        file.try_lock().unwrap();
-        let folder = RealFolder::open(dir.path()).unwrap();
-        assert!(folder.lock("LOCK").unwrap().is_none());
-        let inherited = file.try_clone().unwrap();
-        drop(Locked(file));
-        assert!(folder.lock("LOCK").unwrap().is_some());
-        drop(inherited);
-    }
-}
+mod tests;

@@ -86,7 +86,8 @@ impl FileLog {
     /// As [`open`](Self::open); [`StorageError::Io`] if an option is out of its range.
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let folder = RealFolder::open(path).map_err(StorageError::io("cannot create the folder", path))?;
+        let folder = RealFolder::open_with(path, config.owner_only)
+            .map_err(StorageError::io("cannot create the folder", path))?;
         Self::open_in_with_config(Arc::new(folder), config)
     }
 

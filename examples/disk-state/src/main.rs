@@ -10,7 +10,9 @@
 //! greeting           to read it, at any member
 //! ```
 
+use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use quorate::{ApplyContext, Failure, FileLog, Index, Node, Raft, Snapshot, StateMachine, Tcp};
@@ -123,7 +125,9 @@ async fn main() -> Outcome<()> {
     let folder = PathBuf::from(arguments.next().ok_or("the second is the folder for its data")?);
     let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
     let log = FileLog::open(folder.join("log"))?;
-    let texts = Texts::new(Database::create(folder.join("texts.redb"))?)?;
+    let path = folder.join("texts.redb");
+    let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let texts = Texts::new(Database::builder().create_file(file)?)?;
     println!("the store holds everything up to entry {}", texts.found);
     let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)
         .engine::<Raft>()

@@ -23,6 +23,8 @@ options! {
         /// than a restart of a machine takes.
         #[doc(alias("autopilot", "dead server cleanup"))]
         replace_after: Option<Duration> = [None] in [10 s ..],
+        /// A new data directory gets mode 0700, and the state file 0600. If `false`, the umask of the process alone limits their modes.
+        owner_only: bool = [true] in [any],
         /// The secret that the members share. It encrypts what the machines send each other. Without it, any host that reaches the port can
         /// join the cluster, and send it wrong addresses.
         secret: Option<Secret> = [None] in [any],

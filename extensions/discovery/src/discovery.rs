@@ -79,7 +79,7 @@ impl DiscoveryConfig {
                 "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
-        let (file, state) = open(folder.as_ref().to_owned()).await?;
+        let (file, state) = open(folder.as_ref().to_owned(), config.owner_only).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         let policy = Policy { voters: self.expected.min(self.voters_max), replace_after: self.replace_after };
         let agent = Agent::new(
@@ -184,9 +184,9 @@ async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
 }
 
 /// Opens the state of this machine, and begins its next start.
-async fn open(folder: PathBuf) -> Result<(StateFile, State), DiscoveryError> {
+async fn open(folder: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
     let opened = spawn_blocking(move || {
-        let (file, state) = StateFile::open(&folder)?;
+        let (file, state) = StateFile::open(&folder, owner_only)?;
         let mut state = match state {
             Some(state) => state,
             None => State { machine: MachineId(draw()?), ..State::default() },

@@ -2,6 +2,8 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+#[cfg(unix)]
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -32,20 +34,28 @@ const HEAD: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
 #[derive(Debug)]
-pub(crate) struct StateFile(PathBuf);
+pub(crate) struct StateFile(PathBuf, fs::OpenOptions);
 
 impl StateFile {
     /// Opens the file in this folder, which is created. `None` if the machine has no state yet.
-    pub(crate) fn open(folder: &Path) -> Result<(Self, Option<State>), DiscoveryError> {
+    pub(crate) fn open(folder: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
         let path = folder.join(NAME);
         let failed = |error| DiscoveryError::of_file(&path, &error);
-        fs::create_dir_all(folder).map_err(failed)?;
+        let (mut directory, mut options) = (fs::DirBuilder::new(), File::options());
+        if owner_only {
+            #[cfg(unix)]
+            directory.mode(0o700);
+            #[cfg(unix)]
+            options.mode(0o600);
+        }
+        options.write(true).create(true).truncate(true);
+        directory.recursive(true).create(folder).map_err(failed)?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damaged(&path)))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
-        Ok((Self(path), state))
+        Ok((Self(path, options), state))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -56,7 +66,7 @@ impl StateFile {
     pub(crate) fn save(&self, state: &State) -> io::Result<()> {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
         let new = self.0.with_extension("new");
-        let mut file = File::create(&new)?;
+        let mut file = self.1.open(&new)?;
         file.write_all(HEAD)?;
         file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
         file.write_all(&body)?;
@@ -87,15 +97,34 @@ fn damaged(path: &Path) -> String {
 mod tests {
     use super::*;
 
+    #[cfg(unix)]
+    #[test]
+    fn new_state_file_is_private_unless_the_umask_is_to_decide() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let root = tempfile::tempdir().unwrap();
+        let modes = |name: &str| {
+            let directory = root.path().join(name);
+            [directory.join(NAME), directory]
+                .map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777)
+        };
+        for (name, owner_only) in [("private", true), ("shared", false)] {
+            StateFile::open(&root.path().join(name), owner_only).unwrap().0.save(&State::default()).unwrap();
+        }
+        fs::create_dir(root.path().join("plain")).unwrap();
+        fs::write(root.path().join("plain").join(NAME), "").unwrap();
+        assert_eq!((modes("private"), modes("shared")), ([0o600, 0o700], modes("plain")));
+    }
+
     #[test]
     fn the_state_is_there_after_a_restart_and_damage_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path().join("new");
-        let (file, state) = StateFile::open(&folder).unwrap();
+        let (file, state) = StateFile::open(&folder, true).unwrap();
         assert_eq!(state, None);
         let state = State { machine: MachineId(7), peers: vec![(1, "a:1".to_owned())], ..State::default() };
         file.save(&state).unwrap();
-        assert_eq!(StateFile::open(&folder).unwrap().1, Some(state));
+        assert_eq!(StateFile::open(&folder, true).unwrap().1, Some(state));
 
         let whole = fs::read(folder.join(NAME)).unwrap();
         for at in 0..whole.len() {
@@ -113,6 +142,6 @@ mod tests {
             }
         }
         fs::write(folder.join(NAME), &whole[1..]).unwrap();
-        assert!(StateFile::open(&folder).unwrap_err().to_string().contains("is damaged"));
+        assert!(StateFile::open(&folder, true).unwrap_err().to_string().contains("is damaged"));
     }
 }

@@ -11,7 +11,7 @@ use quorate::{
 use quorate_etcd::{State, snapshot_to_backup};
 
 use crate::flags::{EngineChoice, Origin, Settings};
-use crate::run::remember;
+use crate::run::{create_data_directory, remember};
 
 /// Holds the snapshot as a backup of quorate until the log has taken it, so that the state is not in memory twice.
 const BACKUP: &str = "restoring";
@@ -25,7 +25,7 @@ pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
     if settings.data.exists() {
         return Err(format!("{data} exists already; choose another --data-dir, or remove it"));
     }
-    fs::create_dir_all(&settings.data).map_err(|error| format!("{data}: {error}"))?;
+    create_data_directory(settings).map_err(|error| format!("{data}: {error}"))?;
     if let Err(problem) = fill(file, settings).await {
         // A member would take what is left for a new folder, and begin without keys.
         let _ = fs::remove_dir_all(&settings.data);

@@ -1,8 +1,10 @@
 //! Runs one member until a signal stops it.
 
 use std::fmt::Display;
-use std::fs;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -169,9 +171,18 @@ fn remembered(settings: &Settings) -> Result<Origin, String> {
 pub fn remember(settings: &Settings) -> Result<(), String> {
     let problem = |error: &dyn Display| format!("{}: {error}", settings.data.display());
     let text = serde_json::to_vec_pretty(&settings.origin).map_err(|error| problem(&error))?;
-    let written =
-        fs::create_dir_all(&settings.data).and_then(|()| fs::write(settings.data.join(ORIGIN), text));
-    written.map_err(|error| problem(&error))
+    create_data_directory(settings).map_err(|error| problem(&error))?;
+    let path = settings.data.join(ORIGIN);
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(&text)).map_err(|error| problem(&error))
+}
+
+/// Creates the data directory and its parents with mode 0700. Existing directories keep their modes.
+///
+/// # Errors
+/// If a directory cannot be created.
+pub fn create_data_directory(settings: &Settings) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(&settings.data)
 }
 
 fn assemble(

@@ -16,6 +16,7 @@ mod groups;
 mod harness;
 mod layout;
 mod matrix;
+mod modes;
 mod received;
 mod refusals;
 mod removal;

@@ -1,0 +1,49 @@
+//! [`RealFolder`] on the file systems of this machine.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+/// For example a disk mounted below a root image: nothing in the image can be made durable, nor needs to be.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_parent_whose_file_system_does_not_support_sync_is_accepted() {
+    let parent = fs::File::open("/proc").unwrap();
+    assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
+    RealFolder::open(Path::new("/proc/self")).unwrap();
+    assert!(!is_unknown(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())), "a disk that fails is not");
+}
+
+/// Root may read everything, so only other users see a difference.
+#[test]
+fn a_parent_that_is_writable_but_not_readable_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let parent = dir.path().join("parent");
+    fs::create_dir(&parent).unwrap();
+    let allow = |mode| fs::set_permissions(&parent, fs::Permissions::from_mode(mode)).unwrap();
+    allow(0o300);
+    let opened = RealFolder::open(&parent.join("log"));
+    allow(0o700);
+    opened.unwrap();
+}
+
+#[test]
+fn a_share_that_cannot_reach_into_its_disks_cache_is_synced_plainly() {
+    let failed = |errno: Errno| Err(io::Error::from(errno));
+    or_plainly(failed(Errno::NOTSUP), || Ok(())).unwrap();
+    or_plainly(failed(Errno::IO), || Ok(())).expect_err("after a failed sync a second one proves nothing");
+    or_plainly(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
+}
+
+#[test]
+fn a_child_process_that_inherited_a_locked_file_does_not_hold_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = fs::File::create(dir.path().join("LOCK")).unwrap();
+    file.try_lock().unwrap();
+    let folder = RealFolder::open(dir.path()).unwrap();
+    assert!(folder.lock("LOCK").unwrap().is_none());
+    let inherited = file.try_clone().unwrap();
+    drop(Locked(file));
+    assert!(folder.lock("LOCK").unwrap().is_some());
+    drop(inherited);
+}
