@@ -24,6 +24,7 @@ use tonic::codegen::Service;
 use tonic::{Code, Status};
 
 use crate::accounts::Caller;
+use crate::auth::hashed_password::{self, UserAdd, UserChangePassword};
 use crate::compaction::{Retention, compact};
 use crate::config::ServerConfig;
 use crate::http;
@@ -242,6 +243,12 @@ async fn answer(
         "etcdserverpb.Lease" => hand_to!(LeaseServer),
         "etcdserverpb.Cluster" => hand_to!(ClusterServer),
         "etcdserverpb.Maintenance" => hand_to!(MaintenanceServer),
+        "etcdserverpb.Auth" if method == "UserAdd" => {
+            hashed_password::answer::<UserAdd>(asked, request).await
+        }
+        "etcdserverpb.Auth" if method == "UserChangePassword" => {
+            hashed_password::answer::<UserChangePassword>(asked, request).await
+        }
         "etcdserverpb.Auth" => hand_to!(AuthServer),
         "v3lockpb.Lock" => hand_to!(LockServer),
         "v3electionpb.Election" => hand_to!(ElectionServer),

@@ -27,6 +27,8 @@ const MEMBERS_BYTES_MAX: u32 = 16 << 20;
 const ACCOUNTS: u32 = 1;
 /// The one that knows alarms, too, and counts leases by monotonic clocks.
 const ALARMS: u32 = 2;
+/// The version that can replace the key that signs tokens.
+const KEY_REPLACEMENT: u32 = 3;
 
 /// The replicated state: a store with etcd's semantics, who may use it, and what each member tells of itself. A [`StateMachine`] of
 /// quorate.
@@ -36,6 +38,8 @@ pub struct State {
     pub(crate) members: Members,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) alarms: Alarms,
+    /// The version that the members have agreed on. The node sets it again after each restore.
+    version: u32,
     /// Not replicated.
     published: Arc<Published>,
 }
@@ -142,6 +146,11 @@ impl State {
         Feeds { watches: self.store.watches(), published: self.published.clone() }
     }
 
+    /// Whether all members can apply [`AccountChange::ReplaceKey`].
+    pub(crate) const fn can_replace_key(&self) -> bool {
+        self.version >= KEY_REPLACEMENT
+    }
+
     fn carry_out(&mut self, at: ApplyContext, caller: &Caller, command: coordination::Command) -> Answer {
         if let Err(refusal) = self.accounts.check(caller, &command, &self.store) {
             // Leases end all the same.
@@ -210,11 +219,16 @@ impl StateMachine for State {
     }
 
     fn machine_version(&self) -> u32 {
-        ALARMS
+        KEY_REPLACEMENT
+    }
+
+    fn version_agreed(&mut self, version: u32) {
+        self.version = version;
     }
 
     fn version_needed(command: &Command) -> u32 {
         match command {
+            Command::Account(_, AccountChange::ReplaceKey { .. }) => KEY_REPLACEMENT,
             Command::As(..) | Command::Account(..) => ACCOUNTS,
             Command::Raise(_)
             | Command::Disarm(_)

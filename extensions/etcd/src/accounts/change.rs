@@ -42,6 +42,8 @@ pub enum AccountChange {
     Permit { role: String, key: Bytes, range_end: Bytes, access: Access },
     /// Takes a permission back that was given for this very range.
     Forbid { role: String, key: Bytes, range_end: Bytes },
+    /// Replaces the key that signs tokens, which ends all tokens. Changes nothing unless the current key is `old`.
+    ReplaceKey { old: Hidden<[u8; 32]>, new: Hidden<[u8; 32]> },
 }
 
 impl Accounts {
@@ -70,6 +72,9 @@ impl Accounts {
         match change {
             AccountChange::Enable { key } => return self.enable(key),
             AccountChange::Disable => return Ok(self.key.take().is_some()),
+            AccountChange::ReplaceKey { old, new } => {
+                return Ok(self.key.as_mut().filter(|key| **key == old).map(|key| *key = new).is_some());
+            }
             AccountChange::AddUser { name, .. } if name.is_empty() => return Err(AccountRefusal::NoName),
             AccountChange::AddUser { name, password } => {
                 let user = User { password, since: next, ..User::default() };

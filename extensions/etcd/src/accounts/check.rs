@@ -35,7 +35,7 @@ impl Accounts {
             Caller::Stranger => return Err(AccountRefusal::InvalidToken),
             Caller::Certificate { user } => self.users.get(user).ok_or(AccountRefusal::Denied)?,
             Caller::Password { user, since } => {
-                // No member writes a token for a user without a password. Whoever guesses the key of a restored cluster could.
+                // No member writes a token for a user without a password, so such a token is forged.
                 let user =
                     self.users.get(user).filter(|user| user.since == *since && user.password.is_some());
                 user.ok_or(AccountRefusal::InvalidToken)?

@@ -1,5 +1,7 @@
 //! The service Auth: users, their roles, and what these permit.
 
+pub(crate) mod hashed_password;
+mod signing_key;
 mod token;
 
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use crate::wire::{
     Permission, ResponseHeader,
 };
 
+use hashed_password::HashedPassword;
 use token::{Claims, Token};
 
 /// Answers with the header of a change.
@@ -43,9 +46,8 @@ impl Auth for Member {
         &self,
         _: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
-        let mut key = [0; 32];
-        getrandom::fill(&mut key).map_err(|error| Status::internal(format!("no random key: {error}")))?;
-        changed!(AuthEnableResponse, self, AccountChange::Enable { key: Hidden(key) })
+        let key = signing_key::generate(self.node().cluster().as_str())?;
+        changed!(AuthEnableResponse, self, AccountChange::Enable { key })
     }
 
     async fn auth_disable(
@@ -77,9 +79,10 @@ impl Auth for Member {
         &self,
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
+        let hashed = request.extensions().get().cloned();
         let AuthUserAddRequest { name, password, options } = request.into_inner();
         let needs_none = options.is_some_and(|options| options.no_password);
-        let password = if needs_none { None } else { Some(self.hash(password).await?) };
+        let password = if needs_none { None } else { Some(self.hash(password, hashed).await?) };
         changed!(AuthUserAddResponse, self, AccountChange::AddUser { name, password })
     }
 
@@ -114,8 +117,9 @@ impl Auth for Member {
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
+        let hashed = request.extensions().get().cloned();
         let AuthUserChangePasswordRequest { name, password } = request.into_inner();
-        let password = self.hash(password).await?;
+        let password = self.hash(password, hashed).await?;
         changed!(AuthUserChangePasswordResponse, self, AccountChange::SetPassword { name, password })
     }
 
@@ -223,10 +227,17 @@ impl Member {
         Ok((accounts, self.header(revision)))
     }
 
-    /// Hashes a password for someone who may set it. What happens to it is checked again when it is carried out.
-    async fn hash(&self, password: String) -> Result<Hidden<String>, Status> {
+    /// The hash to store for a new password, if the caller may set passwords. That is checked again when the change is applied. As in
+    /// etcd, a plain password takes precedence over a hashed password.
+    async fn hash(&self, password: String, hashed: Option<HashedPassword>) -> Result<Hidden<String>, Status> {
         self.accounts_now().await?.0.check_root(self.caller()).map_err(of_account)?;
-        self.passwords().hash(password).await
+        match hashed {
+            _ if !password.is_empty() => self.passwords().hash(password).await,
+            Some(hashed) => hashed.decode(),
+            None => Err(Status::invalid_argument(
+                "etcdserver: password is empty; give a password, or add the user with --no-password",
+            )),
+        }
     }
 
     /// Returns a token for the user.
@@ -243,6 +254,7 @@ impl Member {
             tracing::info!("a login as {name:?} failed");
             return Err(Status::invalid_argument(AUTH_FAILED));
         };
+        let accounts = self.accounts_for_signing().await?;
         let lifetime_ms = u64::try_from(self.token_lifetime().as_millis()).unwrap_or(u64::MAX);
         let ends_ms = self.feeds().log_time().0.saturating_add(lifetime_ms);
         let claims = Claims { user: name, since, revision: accounts.revision(), ends_ms };
@@ -262,7 +274,7 @@ impl Member {
             // Another member has written it, and this one is behind. If it can't catch up, the token is judged by what is known here.
             let _ = self.read(ReadLevel::Linearizable, |_| ()).await;
         }
-        let accounts = self.accounts();
+        let Ok(Some(accounts)) = self.accounts_for_tokens().await else { return Caller::Stranger };
         match token {
             Some(token) => token.caller(self.node().cluster().as_str(), &accounts, self.feeds().log_time()),
             None if accounts.is_enabled() => Caller::Stranger,

@@ -74,7 +74,7 @@ impl Token {
     }
 }
 
-/// A cluster that was begun with a backup has the same key, so its name is part of the proof.
+/// The proof covers the cluster's name, so a token is valid in no cluster of another name, even if that has the same key.
 fn proof(cluster: &str, key: &[u8; 32], claims: &[u8]) -> Hmac<Sha256> {
     let mut proof = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     proof.update(&(cluster.len() as u64).to_le_bytes());

@@ -32,7 +32,7 @@ impl Imported {
         }
         let (mut state, mut notes, mut cluster) = (State::default(), Vec::new(), None);
         state.store = store(&mut reader, &mut notes)?;
-        state.accounts = accounts(&mut reader, hash, &mut notes)?.into();
+        state.accounts = accounts(&mut reader, hash)?.into();
         reader.read(schema::CLUSTER, |key, value| {
             if key == schema::CLUSTER_NAME {
                 cluster = String::from_utf8(value.to_vec()).ok();
@@ -112,11 +112,7 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
     Ok(KeyValue { key: pair.key, value: pair.value, create_revision, mod_revision: revision, version, lease })
 }
 
-fn accounts(
-    reader: &mut Reader<impl Read + Seek>,
-    hash: &[u8],
-    notes: &mut Vec<String>,
-) -> io::Result<Accounts> {
+fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Accounts> {
     let (mut is_enabled, mut revision, mut account_list) = (false, 0, AccountList::default());
     reader.read(schema::AUTH, |key, value| {
         let unreadable = || damaged("the state of authentication cannot be read");
@@ -131,7 +127,7 @@ fn accounts(
         }
         Ok(())
     })?;
-    // The file's hash may be published beside it. The random salts in the hashes of passwords keep the key of tokens secret.
+    // All members must begin with the same key. It verifies no token, and the first login replaces it: see `auth/signing_key.rs`.
     let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
     reader.read(schema::USERS, |_, record| {
         key.update(record);
@@ -160,11 +156,6 @@ fn accounts(
         account_list.roles.insert(name, permitted);
         Ok(())
     })?;
-    if is_enabled && account_list.users.values().all(|(password, _)| password.is_none()) {
-        let note = "no user has a password, so the key of tokens can be guessed; before one gets a password, make a \
-                    new key with `etcdctl auth disable` and `etcdctl auth enable`";
-        notes.push(note.to_owned());
-    }
     let key = is_enabled.then(|| Hidden(<[u8; 32]>::from(key.finalize())));
     Accounts::of(account_list, revision, key)
         .map_err(|_| damaged("requests need a user, but there is no user root with the role root"))

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use quorate::{Node, NodeConfig};
 use quorate_etcd::wire::request_op::Request as Operation;
@@ -349,4 +351,70 @@ async fn a_lock_needs_permissions_and_is_given_up_without_them() {
     let refused = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap_err();
     assert_eq!(refused.message(), "etcdserver: permission denied");
     timeout(PATIENCE, async { while keys().await > 0 {} }).await.unwrap();
+}
+
+/// `UserAdd` has `hashedPassword` in field 4, and `UserChangePassword` in field 3. Empty fields are not sent.
+#[derive(Clone, prost::Message)]
+struct WithHash {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    password: String,
+    #[prost(string, tag = "3")]
+    change_to: String,
+    #[prost(string, tag = "4")]
+    add_with: String,
+}
+
+/// Sets the password of the user bob, with `UserAdd` or `UserChangePassword`.
+async fn set_password(
+    channel: &Channel,
+    method: &'static str,
+    password: &str,
+    hash: &str,
+) -> Result<(), Status> {
+    let root = log_in(channel, "root", "secret").await.unwrap();
+    let mut request =
+        WithHash { name: "bob".to_owned(), password: password.to_owned(), ..WithHash::default() };
+    hash.clone_into(if method == USER_ADD { &mut request.add_with } else { &mut request.change_to });
+    call_as::<_, AuthUserAddResponse>(channel, &root, method, request).await.map(drop)
+}
+
+const USER_ADD: &str = "/etcdserverpb.Auth/UserAdd";
+const CHANGE_PASSWORD: &str = "/etcdserverpb.Auth/UserChangePassword";
+
+fn hashed(password: &str) -> String {
+    STANDARD.encode(bcrypt::hash(password, 4).unwrap())
+}
+
+#[tokio::test]
+async fn hashed_password_without_a_plain_password_is_stored() {
+    let (node, channel) = first_of(1).await;
+    require_accounts(&node, &channel).await;
+    for (method, password) in [(USER_ADD, "first"), (CHANGE_PASSWORD, "second")] {
+        set_password(&channel, method, "", &hashed(password)).await.unwrap();
+        log_in(&channel, "bob", "").await.unwrap_err();
+        log_in(&channel, "bob", password).await.unwrap();
+    }
+    set_password(&channel, CHANGE_PASSWORD, "plain", &hashed("ignored")).await.unwrap();
+    log_in(&channel, "bob", "plain").await.unwrap();
+}
+
+#[tokio::test]
+async fn empty_password_or_invalid_hash_is_refused() {
+    let (node, channel) = first_of(1).await;
+    require_accounts(&node, &channel).await;
+    for method in [USER_ADD, CHANGE_PASSWORD] {
+        let no_hash = STANDARD.encode("no hash");
+        for (hash, words) in
+            [("", "password is empty"), ("no base64", "is invalid"), (&no_hash, "is invalid")]
+        {
+            let refusal = set_password(&channel, method, "", hash).await.unwrap_err();
+            assert!(
+                refusal.code() == Code::InvalidArgument && refusal.message().contains(words),
+                "{refusal}"
+            );
+        }
+        set_password(&channel, method, "plain", "").await.unwrap();
+    }
 }

@@ -1,6 +1,7 @@
 //! [`Cluster`]: members as processes, and calls to them.
 
 use std::collections::HashMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -36,7 +37,7 @@ pub(crate) struct Cluster {
     peer_ports: [u16; 4],
     metrics_ports: [u16; 4],
     /// What it shows with each call.
-    token: Option<String>,
+    pub(crate) token: Option<String>,
     /// What the members that are started next share.
     pub(crate) secret: &'static str,
     /// If they encrypt: the authority that they trust, their certificate and its key.
@@ -118,6 +119,13 @@ impl Cluster {
     pub(crate) async fn start_member(&mut self, id: usize, state: &str) {
         self.spawn(id, state);
         self.value(id, "none".to_owned()).await;
+    }
+
+    /// The modes of a member's data directory, its `origin.json`, its log directory and a file of the log.
+    pub(crate) fn modes(&self, id: usize) -> [u32; 4] {
+        let data = self.folder.path().join(format!("n{id}"));
+        ["", "origin.json", "log", "log/IDENTITY"]
+            .map(|name| data.join(name).metadata().unwrap().permissions().mode() & 0o777)
     }
 
     pub(crate) fn kill(&mut self, id: usize) {

@@ -12,6 +12,7 @@ use tonic::Code;
 use crate::processes::Cluster;
 
 const LEASE: i64 = 7;
+const PRIVATE: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
 
 /// Gives a cluster history since a compaction, a long value with a lease, and a user. Returns the oldest and the newest revision.
 async fn fill(cluster: &Cluster) -> (i64, i64) {
@@ -45,6 +46,8 @@ async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
     let file = folder.path().join("backup.db");
     fs::write(&file, old.snapshot(2).await.unwrap()).unwrap();
 
+    assert_eq!(old.modes(1), PRIVATE);
+    let mut token_of_last_copy = old.token.clone();
     for engine in ["raft", "multi-paxos", "paxos"] {
         let mut new = Cluster::before_its_start(engine);
         assert!(new.restore(1, &file).unwrap_err().contains("another --initial-cluster-token"));
@@ -55,8 +58,13 @@ async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
         }
         let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty");
-        // All members take the token of the first, so they have derived the same key.
+        assert_eq!(new.modes(1), PRIVATE);
+        new.token = token_of_last_copy;
+        let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unauthenticated, "{engine}");
+        // All members take the token of the first, so they have the same key.
         new.log_in().await;
+        token_of_last_copy = new.token.clone();
         for (id, revision) in (1..=3).zip(compacted..=newest) {
             let was: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
             let is: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();

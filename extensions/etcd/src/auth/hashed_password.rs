@@ -1,0 +1,106 @@
+//! The field `hashedPassword` of the requests `UserAdd` and `UserChangePassword`.
+//!
+//! The generated requests are public structs, so a new field would break programs that construct them. These calls are therefore decoded
+//! here, and the field travels beside the generated request as a [`HashedPassword`].
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bcrypt::HashParts;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use prost::Message;
+use tonic::body::Body;
+use tonic::server::{Grpc, UnaryService};
+use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
+
+use crate::accounts::Hidden;
+use crate::member::Member;
+use crate::status::MESSAGE_BYTES_MAX;
+use crate::wire::auth_server::Auth;
+use crate::wire::{
+    AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
+    UserAddOptions,
+};
+
+/// A bcrypt hash in base64, as a client sent it. It is not empty.
+#[derive(Clone)]
+pub(super) struct HashedPassword(String);
+
+impl HashedPassword {
+    /// The hash. Anything else is refused, because the user could never log in with it.
+    pub(super) fn decode(self) -> Result<Hidden<String>, Status> {
+        let hash = STANDARD.decode(self.0).ok().and_then(|hash| String::from_utf8(hash).ok());
+        hash.filter(|hash| hash.parse::<HashParts>().is_ok()).map(Hidden).ok_or_else(|| {
+            Status::invalid_argument("etcdserver: hashedPassword is invalid; give a bcrypt hash in base64")
+        })
+    }
+}
+
+/// An [`AuthUserAddRequest`] with all its fields.
+#[derive(Message)]
+#[prost(skip_debug)]
+pub(crate) struct UserAdd {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    password: String,
+    #[prost(message, optional, tag = "3")]
+    options: Option<UserAddOptions>,
+    #[prost(string, tag = "4")]
+    hashed_password: String,
+}
+
+/// An [`AuthUserChangePasswordRequest`] with all its fields.
+#[derive(Message)]
+#[prost(skip_debug)]
+pub(crate) struct UserChangePassword {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    password: String,
+    #[prost(string, tag = "3")]
+    hashed_password: String,
+}
+
+impl UnaryService<UserAdd> for Member {
+    type Response = AuthUserAddResponse;
+    type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
+
+    fn call(&mut self, request: Request<UserAdd>) -> Self::Future {
+        let (member, UserAdd { name, password, options, hashed_password }) =
+            (self.clone(), request.into_inner());
+        let request = with_hash(AuthUserAddRequest { name, password, options }, hashed_password);
+        async move { member.user_add(request).await }.boxed()
+    }
+}
+
+impl UnaryService<UserChangePassword> for Member {
+    type Response = AuthUserChangePasswordResponse;
+    type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
+
+    fn call(&mut self, request: Request<UserChangePassword>) -> Self::Future {
+        let (member, UserChangePassword { name, password, hashed_password }) =
+            (self.clone(), request.into_inner());
+        let request = with_hash(AuthUserChangePasswordRequest { name, password }, hashed_password);
+        async move { member.user_change_password(request).await }.boxed()
+    }
+}
+
+fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
+    let mut request = Request::new(message);
+    if !hashed_password.is_empty() {
+        request.extensions_mut().insert(HashedPassword(hashed_password));
+    }
+    request
+}
+
+/// Answers a call whose request is an `M`.
+pub(crate) async fn answer<M>(member: Member, call: hyper::Request<Incoming>) -> hyper::Response<Body>
+where
+    M: Message + Default + 'static,
+    Member: UnaryService<M, Response: Message + 'static>,
+{
+    Grpc::new(ProstCodec::default()).max_decoding_message_size(MESSAGE_BYTES_MAX).unary(member, call).await
+}

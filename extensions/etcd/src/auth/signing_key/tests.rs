@@ -1,0 +1,110 @@
+//! Clusters that begin with the same accounts and the same key, as restored copies do.
+
+use std::io::Cursor;
+
+use consensus_api::ClusterName;
+use quorate::{
+    FileLog, LocalNetwork, MemoryLog, NewCluster, Node, NodeId, Raft, Snapshot, StateMachine, restore_backup,
+    write_backup,
+};
+use tempfile::TempDir;
+
+use super::*;
+use crate::auth::token::Claims;
+use crate::{ServerConfig, State};
+
+const CLUSTER: &str = "restored";
+
+/// A state whose key was generated for another cluster.
+fn original() -> State {
+    let (mut accounts, root) = (Accounts::default(), || "root".to_owned());
+    let password = Some(Hidden(bcrypt::hash("secret", 4).unwrap()));
+    for change in [
+        AccountChange::AddUser { name: root(), password },
+        AccountChange::GrantRole { user: root(), role: root() },
+        AccountChange::Enable { key: generate("original").unwrap() },
+    ] {
+        accounts.change(change).unwrap();
+    }
+    let mut state = State::default();
+    state.accounts = accounts.into();
+    state
+}
+
+/// Restores the state as a cluster with 1 member.
+async fn restored(state: &State) -> (Member, TempDir) {
+    let directory = TempDir::new().unwrap();
+    let mut backup = Vec::new();
+    write_backup(ClusterName::new("original").unwrap(), state, &mut backup).unwrap();
+    let new = NewCluster { name: CLUSTER.to_owned(), members: vec![NodeId(1)] };
+    let place = (NodeId(1), FileLog::open(&directory).unwrap());
+    restore_backup::<Raft, _>("original", Cursor::new(backup), &new, place, State::default()).await.unwrap();
+    let state = State::default();
+    let feeds = state.watches();
+    let builder =
+        Node::builder(CLUSTER, 1, [1], state).engine::<Raft>().storage(FileLog::open(&directory).unwrap());
+    let node = builder.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    node.read(|_| ()).await.unwrap();
+    (Member::new(node, feeds, &ServerConfig::default()), directory)
+}
+
+/// A token of root that the key of this state has signed.
+fn token_of(state: &State) -> String {
+    let (since, revision) = (state.accounts.password("root").unwrap().1, state.accounts.revision());
+    let claims = Claims { user: "root".to_owned(), since, revision, ends_ms: u64::MAX };
+    claims.sign(CLUSTER, &state.accounts).unwrap()
+}
+
+async fn log_in(member: &Member) -> String {
+    member.log_in("root".to_owned(), "secret".to_owned()).await.unwrap()
+}
+
+async fn is_root(member: &Member, token: &str) -> bool {
+    let caller = member.identify(Some(token.as_bytes()), None).await;
+    member.accounts().check_root(&caller).is_ok()
+}
+
+#[tokio::test]
+async fn token_of_another_restored_copy_is_refused() {
+    let state = original();
+    let (drill, _directory) = restored(&state).await;
+    let (production, _directory) = restored(&state).await;
+    let token = log_in(&drill).await;
+    assert!(is_root(&drill, &token).await);
+    assert!(!is_root(&production, &token).await, "before the first login");
+    let own = log_in(&production).await;
+    assert!(is_root(&production, &own).await);
+    assert!(!is_root(&production, &token).await, "after the first login");
+}
+
+#[tokio::test]
+async fn token_signed_with_the_inherited_key_is_refused() {
+    let state = original();
+    let (member, _directory) = restored(&state).await;
+    assert!(!is_root(&member, &token_of(&state)).await);
+}
+
+#[tokio::test]
+async fn key_after_a_late_replacement_or_another_login_is_unchanged() {
+    let state = original();
+    let (member, _directory) = restored(&state).await;
+    let token = log_in(&member).await;
+    let (old, new) = (Hidden(*state.accounts.key().unwrap()), generate(CLUSTER).unwrap());
+    member.execute(Command::Account(Caller::Server, AccountChange::ReplaceKey { old, new })).await.unwrap();
+    log_in(&member).await;
+    assert!(is_root(&member, &token).await);
+}
+
+/// The other members never start, so no version is agreed, as during an upgrade from 0.1.1.
+#[tokio::test]
+async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
+    let (original, mut state, mut bytes) = (original(), State::default(), Vec::new());
+    original.snapshot().write_to(&mut bytes).unwrap();
+    state.restore(&mut &bytes[..]).unwrap();
+    let feeds = state.watches();
+    let builder = Node::builder(CLUSTER, 1, 1..=3, state).engine::<Raft>().storage(MemoryLog::new());
+    let node = builder.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let member = Member::new(node, feeds, &ServerConfig::default());
+    assert_eq!(member.accounts_for_signing().await.unwrap().key(), original.accounts.key());
+    assert!(is_root(&member, &token_of(&original)).await);
+}
