@@ -79,7 +79,7 @@ impl DiscoveryConfig {
                 "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
-        let (file, state) = open(folder.as_ref().to_owned(), config.owner_only).await?;
+        let (file, state) = open(folder.as_ref().to_owned(), self.owner_only).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         let policy = Policy { voters: self.expected.min(self.voters_max), replace_after: self.replace_after };
         let agent = Agent::new(

@@ -14,6 +14,7 @@ use crate::map::change::Change;
 use crate::map::placement::Placement;
 use crate::map::plan::{Move, Plan};
 use crate::partition::Partition;
+use crate::timer::sleep;
 
 impl<S: Partition> Partitions<S> {
     /// Waits until this host has reached the map, and every partition has begun to serve. Requests need not wait for it.
@@ -47,20 +48,11 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// [`Error::Refused`] for fixed partitions. [`Error::Unavailable`] while the range is being split at another key, or any of its hosts
-    /// does not answer: the upper half would have fewer voters than before. Otherwise as for [`run`](Self::run).
+    /// does not answer within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
+    /// voters than before. Otherwise as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (site, at) = (self.site(), at.into());
-        let map = self.current_map().await?;
-        let partition = map.partition_of(at.as_ref());
-        let placement = partition.and_then(|partition| map.placement(partition.group));
-        let hosts = placement.map_or(&[][..], Placement::hosts);
-        let founders = site.hosts_where(hosts, GroupId::ZERO, |_| true).await;
-        let begins_split = partition.is_some_and(|it| it.span.cut(&at).is_some() && it.split.is_none());
-        if let Some(silent) = hosts.iter().find(|host| begins_split && !founders.contains(host)) {
-            return Err(Error::unavailable(format!(
-                "host {silent} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
-            )));
-        }
+        let founders = self.founders_of_split(&at).await?;
         site.change(Change::Split { at: at.clone(), founders }).await?;
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }
@@ -128,6 +120,31 @@ impl<S: Partition> Partitions<S> {
     /// [`Error::Refused`] while it has a replica, or a vote on the map. After [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn remove_host(&self, host: impl Into<NodeId>) -> Result<(), Error> {
         self.change(Change::RemoveHost(host.into())).await
+    }
+
+    /// All hosts of the range that holds this key, once they answer. A call that begins no split does not wait for them.
+    async fn founders_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
+        let site = self.site();
+        let deadline = site.after(site.config.request_deadline);
+        loop {
+            let map = self.current_map().await?;
+            let partition = map.partition_of(at.as_ref());
+            let placement = partition.and_then(|partition| map.placement(partition.group));
+            let hosts = placement.map_or(&[][..], Placement::hosts);
+            if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
+                return Ok(hosts.to_vec());
+            }
+            let answering = site.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+            let Some(silent) = hosts.iter().find(|host| !answering.contains(host)) else {
+                return Ok(answering);
+            };
+            if site.clock.now() >= deadline {
+                return Err(Error::unavailable(format!(
+                    "host {silent} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
+                )));
+            }
+            sleep(&*site.clock, site.config.probe_timeout / 4).await;
+        }
     }
 
     async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {

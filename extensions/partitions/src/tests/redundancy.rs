@@ -12,6 +12,7 @@ use crate::map::change::Change;
 use crate::map::placement::Stage;
 
 told! {
+    split_while_a_host_is_starting_waits_for_it => starting_host,
     split_while_a_host_is_down_is_refused => host_down,
     split_whose_founder_fails_waits_and_survives_a_lost_log => failed_founder,
     split_whose_founder_is_drained_completes_on_another_host => drained_founder,
@@ -43,6 +44,16 @@ fn host_down<E: Tested>() -> Breaches {
     assert!(world.map(1).is_settled(), "the map has recorded nothing");
     world.must(1, async |actor| actor.partitions.split("").await);
     swap_failed_host(world)
+}
+
+fn starting_host<E: Tested>() -> Breaches {
+    let mut world = without_host_3::<E>(23);
+    let split = world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
+    world.sim.run_for(2 * SECOND);
+    world.sim.start(3);
+    world.sim.run_until(20 * SECOND, |_| split.is_over());
+    assert_eq!(split.take(), Some(Ok(())));
+    world.finish()
 }
 
 /// While the split waits for host 3, host 1 loses its log of the new group.
