@@ -126,8 +126,8 @@ async fn main() -> Outcome<()> {
     let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
     let log = FileLog::open(folder.join("log"))?;
     let path = folder.join("texts.redb");
-    let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    let texts = Texts::new(Database::builder().create_file(file)?)?;
+    File::options().create(true).append(true).mode(0o600).open(&path)?; // redb would let all users read the file
+    let texts = Texts::new(Database::create(path)?)?;
     println!("the store holds everything up to entry {}", texts.found);
     let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)
         .engine::<Raft>()
