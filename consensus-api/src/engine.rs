@@ -8,7 +8,8 @@ use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
 use crate::{
-    Effects, EngineName, Event, Generation, Index, Lane, LogSummary, Membership, NodeId, StartError, Time,
+    DurableState, Effects, EngineName, Event, Generation, Index, Lane, LogSummary, Membership, NodeId,
+    StartError, Time,
 };
 
 /// A consensus protocol: events in, effects out, nothing else.
@@ -78,6 +79,13 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
 
     /// The engine's role, generation and indices. Cheap.
     fn standing(&self) -> Standing;
+
+    /// The state of the disk, asked once after [`recover`](Self::recover). It is never below a state that an earlier incarnation has
+    /// [asserted](Message::asserts), nor below the generation of that state with a committed entry that was durable. `None` by default: then
+    /// the node detects no disk that was rolled back.
+    fn recovered_state(&self) -> Option<DurableState> {
+        None
+    }
 
     /// The membership in force; during a change, including the outgoing voters.
     fn membership(&self) -> &Membership;
@@ -322,6 +330,11 @@ pub enum Refusal {
 pub trait Message: Clone + Debug + Hash + Eq + Send + 'static {
     /// The lane, which is the message's priority.
     fn lane(&self) -> Lane;
+
+    /// The state that the sender's disk has reached when this message is sent, if the message tells. See [`Engine::recovered_state`].
+    fn asserts(&self) -> Option<DurableState> {
+        None
+    }
 
     /// Appends the byte form.
     fn encode(&self, out: &mut BytesMut);

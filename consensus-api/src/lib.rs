@@ -52,6 +52,7 @@
 
 mod address;
 mod catch_up;
+mod durable_state;
 mod election_timers;
 mod engine;
 mod entry;
@@ -96,6 +97,7 @@ mod write;
 
 pub use address::{Address, AddressError};
 pub use catch_up::CatchUp;
+pub use durable_state::DurableState;
 pub use election_timers::ElectionTimers;
 pub use engine::{
     Capabilities, Engine, FlowLimits, Message, MessageError, PeerProgress, Refusal, Role, Setup, Standing,

@@ -24,6 +24,10 @@ pub struct DiscoveryOptions {
     /// A standby machine replaces a member that has been dead for so long.
     #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = |text: &str| seconds(text, (10, 31_536_000)))]
     pub replace_after: Option<u64>,
+    /// Does not follow a member to a new address, but waits for `quorate address`: the machine there may run on an older disk image. The same
+    /// on each machine.
+    #[arg(long, requires = "seeds")]
+    pub no_follow_moves: bool,
     /// Where the other machines reach this one, if that is not what --peer-listen says, such as behind a port mapping.
     #[arg(long, value_name = "ADDR", requires = "seeds")]
     pub peer_advertise: Option<String>,
@@ -52,6 +56,7 @@ impl DiscoveryOptions {
         let replace_after = self.replace_after.map(Duration::from_secs);
         let config = DiscoveryConfig::default().secret(shown.secret.clone()).replace_after(replace_after);
         let config = config.expected(self.expect.unwrap_or_default()).advertised(self.peer_advertise.clone());
+        let config = config.follow_moves(!self.no_follow_moves);
         let discovery = config.start(cluster, &self.seeds, listen, folder).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         console::print(format_args!("looks for cluster {cluster} at {}", self.seeds.join(", ")));

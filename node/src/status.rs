@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::{
-    EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, Reach, Role, StoreId,
+    EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusalKind, Reach,
+    Role, StoreId,
 };
 
 /// The state of a node a moment ago. See [`Node::status`](crate::Node::status).
@@ -125,10 +126,16 @@ impl Status {
         }
         let away =
             self.connections.iter().filter(|peer| peer.reach != Reach::Open && members.is_voter(peer.peer));
+        // The other members run, and take this process for a duplicate.
+        let mut refusals = away.clone().filter_map(|peer| peer.refusal.as_ref());
+        let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
         let away: Vec<String> = away.map(describe).collect();
         let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
         if self.role == Role::Peer && is_bootstrapped && away.len() * 2 < members.voters().len() {
             return None;
+        }
+        if let Some(refusal) = duplicate {
+            return Some(refusal.reason.to_string());
         }
         Some(match (is_bootstrapped, away.is_empty()) {
             (false, false) => format!(

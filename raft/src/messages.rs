@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Generation, Index, Lane, MessageError, ReadRound, Wire, wire};
+use consensus_api::{DurableState, Generation, Index, Lane, MessageError, NodeId, ReadRound, Wire, wire};
 
 use crate::election::Candidacy;
 
@@ -15,6 +15,11 @@ impl Term {
     /// The term after this one; `None` once numbers run out, which only damage can bring about.
     pub(crate) fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
+    }
+
+    /// The state of a disk in this term whose log reaches `index`. A disk does not record the leader of its term.
+    pub(crate) const fn durable_at(self, index: Index) -> DurableState {
+        DurableState::new(Generation::new(self.0, NodeId(0)), index)
     }
 }
 
@@ -114,6 +119,17 @@ impl consensus_api::Message for Message {
         match self.body {
             Body::Append { .. } => Lane::Data,
             _ => Lane::Control,
+        }
+    }
+
+    #[inline]
+    fn asserts(&self) -> Option<DurableState> {
+        match self.body {
+            Body::Accepted { matched, .. } => Some(self.term.durable_at(matched)),
+            Body::RequestVote { candidacy: Candidacy::Open | Candidacy::Handed, .. }
+            | Body::Vote { pre: false, granted: true }
+            | Body::Append { .. } => Some(self.term.durable_at(Index::ZERO)),
+            _ => None,
         }
     }
 

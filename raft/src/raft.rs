@@ -5,9 +5,9 @@ use std::hash::{Hash, Hasher};
 use consensus_api::mutation::mutated;
 use consensus_api::prefetch::prefetch_room;
 use consensus_api::{
-    Capabilities, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits, Generation,
-    Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op, PeerProgress, ReadQueue, Role,
-    Setup, Standing, StartError, Time, TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
+    Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op, PeerProgress,
+    ReadQueue, Role, Setup, Standing, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 use crate::election::Tally;
@@ -172,6 +172,15 @@ impl Engine for Raft {
         };
         let generation = Generation::new(self.term.0, self.leader.unwrap_or_default());
         Standing { role, generation, leader, commit: self.commit, last: self.log.last() }
+    }
+
+    fn recovered_state(&self) -> Option<DurableState> {
+        // Within a term, only a snapshot from a later leader removes acknowledged entries. It leaves no entry behind it.
+        let last = self.log.last();
+        let may_be_truncated = last > Index::ZERO
+            && last == self.log.compacted()
+            && self.log.last_generation().round < self.term.0;
+        Some(self.term.durable_at(if may_be_truncated { Index(u64::MAX) } else { last }))
     }
 
     fn membership(&self) -> &Membership {

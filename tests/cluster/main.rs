@@ -19,6 +19,7 @@ mod placement;
 mod reads;
 mod relays;
 mod restarts;
+mod rollbacks;
 mod room;
 mod sessions;
 mod status;
@@ -35,6 +36,9 @@ tests::on_every_engine! { tests::mount:
         a_full_disk_refuses_requests_and_takes_them_again_once_there_is_room,
         a_full_disk_of_one_member_leaves_the_others_at_work,
         a_member_whose_disk_is_full_still_votes needs Leader,
+    }
+    rollbacks {
+        hosted_group_on_an_older_image_stops_with_the_cause,
     }
     hosts {
         groups_on_one_port_and_one_log_keep_apart_and_outlast_a_restart,

@@ -13,6 +13,7 @@ mod moments;
 #[cfg(feature = "raft")]
 mod overwritten;
 mod pair;
+mod rolled_back;
 mod room;
 mod sessions;
 mod snapshots;
@@ -78,6 +79,12 @@ tests::on_every_engine! { tests::mount:
         a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_until_there_is_room needs Leader,
         a_leader_whose_disk_is_full_hands_leadership_on needs LeadershipTransfer,
         how_far_the_log_is_committed_goes_with_the_next_entry_or_alone needs Leader,
+    }
+    rolled_back {
+        follower_that_lost_acknowledged_entries_stops_and_is_not_counted,
+        leader_that_lost_committed_entries_stops,
+        witness_that_returns_late_still_detects_the_rollback,
+        restarts_and_replayed_reports_stop_no_node,
     }
     room {
         a_follower_without_disk_space_refuses_commands_and_keeps_following needs Leader,

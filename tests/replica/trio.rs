@@ -42,6 +42,10 @@ pub(crate) struct Trio<E: Engine> {
     /// How admin requests ended.
     administered: Vec<Result<(), Error>>,
     disks: u128,
+    /// A node that stops does not fail the test.
+    pub(crate) may_stop: bool,
+    /// If set, the frames that arrive: sender, receiver, frame.
+    pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
 }
 
 const INTRODUCTION: u8 = 10;
@@ -78,6 +82,8 @@ impl<E: Engine> Trio<E> {
             failed: BTreeMap::new(),
             administered: Vec::new(),
             disks: numbered,
+            may_stop: false,
+            recorded: None,
         };
         (1..=3).for_each(|id| trio.start_anew(id));
         trio
@@ -302,7 +308,7 @@ impl<E: Engine> Trio<E> {
     fn turn(&mut self, id: u64) -> Vec<OutgoingFrame> {
         let (now, member) = (self.now, self.members.get_mut(&id).unwrap());
         let out = member.turn(now, LogTime::ZERO, self.stalled == Some(id));
-        assert!(member.stopped().is_none(), "{:?}", member.stopped());
+        assert!(self.may_stop || member.stopped().is_none(), "{:?}", member.stopped());
         out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
         for action in out.actions {
             match action {
@@ -338,6 +344,7 @@ impl<E: Engine> Trio<E> {
             return self.pieces.push((self.now, from, to, frame));
         }
         let Some(member) = self.members.get_mut(&to) else { return }; // it was never started
+        self.recorded.iter_mut().for_each(|recorded| recorded.push((from, to, frame.clone())));
         member.receive(self.now, NodeId(from), frame);
     }
 }

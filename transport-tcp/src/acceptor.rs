@@ -96,7 +96,7 @@ impl Acceptor {
         }
         let registry = Arc::clone(&self.registry);
         let greeting = async move {
-            shake_hands(stream, &registry)
+            shake_hands(stream, address, &registry)
                 .await
                 .map_err(|close_reason| log_refusal(&registry, address, &close_reason))
                 .ok()
@@ -128,12 +128,16 @@ impl Acceptor {
     }
 }
 
-async fn shake_hands(stream: TcpStream, registry: &Registry) -> Result<Caller, CloseReason> {
+async fn shake_hands(
+    stream: TcpStream,
+    source: SocketAddr,
+    registry: &Registry,
+) -> Result<Caller, CloseReason> {
     stream.set_nodelay(true)?;
     let wait_max = registry.options.handshake_wait_max;
     let answer = async {
         let mut socket = registry.security.answer(stream).await?;
-        let (handshake, process) = Handshake::answer(&mut socket, registry).await?;
+        let (handshake, process) = Handshake::answer(&mut socket, source, registry).await?;
         Ok((socket, handshake, process))
     };
     timeout(wait_max, answer).await.unwrap_or(Err(CloseReason::Late { wait_max }))

@@ -10,6 +10,7 @@ use consensus_api::{Arrival, Frame, Lane, NodeId};
 use credentials::Socket;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -17,6 +18,7 @@ use crate::backoff::Backoff;
 use crate::batch::Batch;
 use crate::close_reason::CloseReason;
 use crate::decoder::Decoder;
+use crate::dialled_process::DialledProcess;
 use crate::frame::{FrameError, Kind};
 use crate::handshake::Handshake;
 use crate::hello::Purpose;
@@ -45,6 +47,8 @@ pub(crate) struct Dialer {
 
 /// A connection after its handshake, and the address that was dialled.
 type Dialled = (Arc<str>, Socket, Handshake);
+/// The process at the other end of a connection, and the counter of its pongs.
+type Probe<'a> = (&'a DialledProcess, watch::Sender<u64>);
 
 /// The first timeout for each of a peer's addresses; it doubles after every failed attempt. So a dead address costs little while the peer
 /// restarts behind another, and a slow one is still reached in the end.
@@ -88,10 +92,15 @@ impl Dialer {
             self.outbox.filled().await; // dialled only when there are frames to send
         }
         match self.find(sources, patience).await {
-            Ok((_, socket, handshake)) => {
+            Ok((address, socket, handshake)) => {
+                let (process, pongs) =
+                    DialledProcess::new(handshake.process, address, Arc::clone(&self.outbox));
+                if self.purpose == Purpose::Consensus {
+                    self.registry.set_dialled(self.peer, Arc::clone(&process));
+                }
                 self.up(&handshake);
                 let since = Instant::now();
-                let close_reason = self.carry(socket, handshake).await;
+                let close_reason = self.carry(socket, handshake, (&process, pongs)).await;
                 self.down(&close_reason);
                 since.elapsed()
             }
@@ -237,16 +246,16 @@ impl Dialer {
         }
     }
 
-    async fn carry(&self, socket: Socket, handshake: Handshake) -> CloseReason {
+    async fn carry(&self, socket: Socket, handshake: Handshake, probe: Probe<'_>) -> CloseReason {
         match socket {
             Socket::Plain(mut stream) => {
                 let (incoming, outgoing) = stream.split();
-                self.exchange(incoming, outgoing, handshake).await
+                self.exchange(incoming, outgoing, handshake, probe).await
             }
             #[cfg(feature = "tls")]
             Socket::Tls(stream) => {
                 let (incoming, outgoing) = tokio::io::split(stream);
-                self.exchange(incoming, outgoing, handshake).await
+                self.exchange(incoming, outgoing, handshake, probe).await
             }
         }
     }
@@ -257,6 +266,7 @@ impl Dialer {
         mut incoming: impl AsyncRead + Unpin,
         mut outgoing: impl AsyncWrite + Unpin,
         handshake: Handshake,
+        (process, pongs): Probe<'_>,
     ) -> CloseReason {
         let silence_max = self.registry.options.silence_max;
         let idle = IdleTimer::default();
@@ -268,6 +278,7 @@ impl Dialer {
             let mut frames: Vec<(Lane, Frame)> = Vec::new();
             loop {
                 if self.outbox.take(&mut frames, self.registry.options.write_bytes_max).await {
+                    process.count_ping();
                     batch.push(Kind::Ping, Lane::Control, &Frame::default());
                 }
                 for (lane, frame) in frames.drain(..) {
@@ -280,7 +291,7 @@ impl Dialer {
         };
         tokio::select! {
             close_reason = write => close_reason,
-            close_reason = read_pongs(&mut decoder, &mut incoming, &idle) => close_reason,
+            close_reason = read_pongs(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
             () = idle.exceeds(silence_max, || self.outbox.request_ping()) => CloseReason::Silent { silence_max },
         }
     }
@@ -301,10 +312,14 @@ async fn read_pongs(
     decoder: &mut Decoder,
     incoming: &mut (impl AsyncRead + Unpin),
     idle: &IdleTimer,
+    pongs: &watch::Sender<u64>,
 ) -> CloseReason {
     loop {
         match decoder.next() {
-            Ok(Some((Kind::Pong, _))) => idle.reset(),
+            Ok(Some((Kind::Pong, _))) => {
+                idle.reset();
+                pongs.send_modify(|pongs| *pongs += 1);
+            }
             Ok(Some((kind, _))) => return FrameError::OutOfPlace { kind }.into(),
             Ok(None) => match decoder.fill(incoming).await {
                 Ok(0) => return CloseReason::Closed,

@@ -1,10 +1,11 @@
 //! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a shared secret a proof in each direction
 //! follows, in a second round trip.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Frame, NodeId};
+use consensus_api::{Frame, Incarnation, NodeId, StoreId};
 use credentials::Socket;
 use credentials::{Key, Side};
 use tokio::io::AsyncWriteExt;
@@ -21,6 +22,8 @@ use crate::registry::Registry;
 #[derive(Debug)]
 pub(crate) struct Handshake {
     pub(crate) peer: NodeId,
+    /// The process of the peer, and its store.
+    pub(crate) process: (Incarnation, StoreId),
     pub(crate) purpose: Purpose,
     pub(crate) agreement: Agreement,
     pub(crate) encoder: FrameEncoder,
@@ -61,14 +64,21 @@ impl Handshake {
     /// The accepting side of the handshake. Also returns the peer's process. A refusal is reported to the node as well.
     pub(crate) async fn answer(
         socket: &mut Socket,
+        source: SocketAddr,
         registry: &Registry,
     ) -> Result<(Self, Arc<PeerProcess>), CloseReason> {
         let mut peer_io = HandshakeIo::new(socket);
         let heard = peer_io.receive(Kind::Hello).await?;
         let theirs = Hello::decode(&heard)?;
-        match Self::answer_hello(&mut peer_io, registry, &heard, &theirs).await {
+        match Self::answer_hello(&mut peer_io, registry, &heard, (&theirs, source)).await {
             Err(CloseReason::Refused(refusal)) => {
-                registry.refused(theirs.from, refusal.code(), &refusal.to_string());
+                let (code, reason) = (refusal.code(), refusal.to_string());
+                // A clone does not affect the connection to its original.
+                if matches!(refusal, Refusal::ClonedDisk { .. }) {
+                    registry.report_refusal(theirs.from, code, &reason);
+                } else {
+                    registry.refused(theirs.from, code, &reason);
+                }
                 peer_io.send(Kind::Refusal, refusal.encode().into()).await?;
                 peer_io.socket.shutdown().await?;
                 Err(refusal.into())
@@ -82,7 +92,7 @@ impl Handshake {
         peer_io: &mut HandshakeIo<'_>,
         registry: &Registry,
         heard: &Bytes,
-        theirs: &Hello,
+        (theirs, source): (&Hello, SocketAddr),
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
         let (me, peer) = (registry.identity.node, theirs.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
@@ -92,7 +102,7 @@ impl Handshake {
         let secret = registry.security.secret.as_ref().filter(|_| agreement.proofs);
         // A caller that must prove the secret is admitted only after its proof.
         let Some(secret) = secret else {
-            let process = registry.admit_process(theirs)?;
+            let process = registry.admit_process(theirs, source).await?;
             peer_io.send(Kind::Hello, said).await?;
             return Ok((agreement, process));
         };
@@ -101,7 +111,7 @@ impl Handshake {
         let Some(key) = secret.proven(&proof, heard, &said) else {
             return Err(Refusal::WrongSecret { me, peer }.into());
         };
-        let process = registry.admit_process(theirs)?;
+        let process = registry.admit_process(theirs, source).await?;
         let proof = key.proof(Side::Called, heard, &said);
         peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
         Ok((agreement, process))
@@ -152,6 +162,13 @@ impl<'a> HandshakeIo<'a> {
         let Self { mut encoder, mut decoder, .. } = self;
         encoder.agree(agreement.version);
         decoder.agree(agreement.version, agreement.frame_bytes_max);
-        Handshake { peer: theirs.from, purpose: theirs.purpose, agreement, encoder, decoder }
+        Handshake {
+            peer: theirs.from,
+            process: (theirs.incarnation, theirs.store),
+            purpose: theirs.purpose,
+            agreement,
+            encoder,
+            decoder,
+        }
     }
 }

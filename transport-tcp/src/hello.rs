@@ -12,6 +12,7 @@
 //!  .. u32  features offered
 //!  .. u32  features demanded
 //!  .. 32 bytes, random: the nonce
+//!  .. u16  the port that the sender listens on; optional
 //!  .. what later versions append, to be skipped
 //! ```
 
@@ -67,6 +68,8 @@ pub(crate) struct Hello {
     pub(crate) demands: u32,
     /// Random for each connection; zeros if no proof is needed.
     pub(crate) nonce: [u8; NONCE_BYTES],
+    /// The port that the sender listens on, for messages to the operator; 0 if it is unknown.
+    pub(crate) port: u16,
 }
 
 /// What both sides derive from the two hellos.
@@ -93,6 +96,7 @@ impl Hello {
             offers: feature::GROUPS,
             demands: 0,
             nonce: [0; NONCE_BYTES],
+            port: 0,
         }
     }
 
@@ -124,6 +128,9 @@ impl Hello {
         out.put_u32_le(self.offers);
         out.put_u32_le(self.demands);
         out.put_slice(&self.nonce);
+        if self.port != 0 {
+            out.put_u16_le(self.port);
+        }
         out
     }
 
@@ -170,6 +177,7 @@ impl Hello {
             offers,
             demands,
             nonce,
+            port: bytes.try_get_u16_le().unwrap_or(0),
         })
     }
 

@@ -66,6 +66,7 @@ mod close_reason;
 mod config;
 mod decoder;
 mod dialer;
+mod dialled_process;
 mod frame;
 #[cfg(test)]
 #[path = "tests/fuzz.rs"]

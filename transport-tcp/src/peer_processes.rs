@@ -52,6 +52,15 @@ impl PeerProcesses {
         self.past.contains(&process)
     }
 
+    pub(crate) fn is_current(&self, process: Incarnation) -> bool {
+        self.current.incarnation == process
+    }
+
+    /// Forgets that this incarnation was replaced, because it still answers at the peer's address.
+    pub(crate) fn reinstate(&mut self, process: Incarnation) {
+        self.past.retain(|past| *past != process);
+    }
+
     /// Admits the current incarnation, or one that may replace it.
     pub(crate) fn admit(&mut self, process: Incarnation, store: StoreId) -> Option<Arc<PeerProcess>> {
         if process != self.current.incarnation {
@@ -70,7 +79,7 @@ impl PeerProcesses {
     ///
     /// | its disk | its history | may replace |
     /// |---|---|---|
-    /// | the same | new | Yes: the peer has restarted, even if the old connection still seems alive. |
+    /// | the same | new | Yes: the peer has restarted, even if the old connection still seems alive. The registry has refused a clone before. |
     /// | the same | replaced before | Only if the current one is gone and never sent a frame: else two run on copies of a disk. |
     /// | another | its disk is recorded | Yes: the current one may use the id by mistake, and have connected while the peer was away. |
     /// | another | its disk is not recorded | Only if the current one has no connection. It may itself use the id by mistake. |

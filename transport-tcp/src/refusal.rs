@@ -6,6 +6,7 @@
 //! ```
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use consensus_api::{ClusterName, NodeId, PeerRefusalKind};
 use thiserror::Error;
@@ -36,6 +37,14 @@ pub(crate) enum Refusal {
         "two processes call themselves node {node}; stop one, or give it a number of its own; restart the other if it stays refused"
     )]
     SameNode { node: NodeId },
+    #[error(
+        "two processes call themselves node {node}: node {me} accepts the process at {admitted} and refuses the process at {refused}; stop the wrong process, or give it a node ID and a data directory of its own"
+    )]
+    SecondProcess { me: NodeId, node: NodeId, admitted: Arc<str>, refused: Arc<str> },
+    #[error(
+        "two processes call themselves node {node}: the member runs at {original}, so node {me} refuses the process at {clone}, which runs on a copy of its disk; stop the process at {clone} and delete its data"
+    )]
+    ClonedDisk { me: NodeId, node: NodeId, original: Arc<str>, clone: Arc<str> },
     #[error(
         "node {peer} and node {me} run on the same store: one disk is a copy of the other; empty it and add its node anew"
     )]
@@ -74,7 +83,7 @@ impl Refusal {
             Self::Engine { .. } => 3,
             Self::Address { .. } => 4,
             Self::Stranger { .. } => 5,
-            Self::SameNode { .. } => 6,
+            Self::SameNode { .. } | Self::SecondProcess { .. } | Self::ClonedDisk { .. } => 6,
             Self::SameStore { .. } => 7,
             Self::Feature { .. } => 8,
             Self::NoSecret { .. } | Self::WrongSecret { .. } => 9,

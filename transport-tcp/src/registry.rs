@@ -5,12 +5,14 @@ use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use consensus_api::{Arrival, Identity, Incarnation, NodeId, PeerRefusal, StoreId};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use crate::config::TcpConfig;
+use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
 use crate::hello::{Agreement, Hello, Purpose};
 use crate::inbox::Inbox;
@@ -23,6 +25,8 @@ use crate::security::Security;
 const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
 const REPORTS_OF_LISTENER_MAX: usize = 8;
+/// How long a process has to prove that it still runs. A member that has moved from a dead machine waits this long.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Registry {
@@ -30,6 +34,8 @@ pub(crate) struct Registry {
     pub(crate) options: TcpConfig,
     pub(crate) security: Security,
     pub(crate) inbox: Arc<Inbox>,
+    /// The port that this node listens on.
+    port: u16,
     memory: Mutex<Memory>,
 }
 
@@ -50,6 +56,10 @@ struct Memory {
     /// Peers whose process was admitted again after another had replaced it.
     returns: LogThrottle<NodeId>,
     processes: HashMap<NodeId, PeerProcesses>,
+    /// The address of the process of each peer that was admitted last.
+    admitted_from: HashMap<NodeId, Arc<str>>,
+    /// The process of each peer that this node has dialled last.
+    dialled: HashMap<NodeId, Arc<DialledProcess>>,
     /// The process of each peer that has called last.
     incarnations: HashMap<NodeId, watch::Sender<Option<Incarnation>>>,
     /// The disks that the membership records.
@@ -57,7 +67,12 @@ struct Memory {
 }
 
 impl Registry {
-    pub(crate) fn new(identity: Identity, options: TcpConfig, security: Security, inbox: Arc<Inbox>) -> Self {
+    pub(crate) fn new(
+        (identity, port): (Identity, u16),
+        options: TcpConfig,
+        security: Security,
+        inbox: Arc<Inbox>,
+    ) -> Self {
         let memory = Memory {
             peers: BTreeMap::new(),
             refusals: LogThrottle::new(REPORTS_OF_PEERS_MAX),
@@ -67,14 +82,16 @@ impl Registry {
             closings: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             returns: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             processes: HashMap::new(),
+            admitted_from: HashMap::new(),
+            dialled: HashMap::new(),
             incarnations: HashMap::new(),
             stores: HashMap::new(),
         };
-        Self { identity, options, security, inbox, memory: Mutex::new(memory) }
+        Self { identity, options, security, inbox, port, memory: Mutex::new(memory) }
     }
 
     pub(crate) fn hello(&self, to: NodeId, purpose: Purpose) -> io::Result<Hello> {
-        let hello = Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX);
+        let hello = Hello { port: self.port, ..Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX) };
         Ok(match self.security.nonce()? {
             Some(nonce) => hello.with_proof(nonce),
             None => hello,
@@ -91,7 +108,47 @@ impl Registry {
     }
 
     /// Admits the process of a caller that has passed all other checks.
-    pub(crate) fn admit_process(&self, theirs: &Hello) -> Result<Arc<PeerProcess>, Refusal> {
+    pub(crate) async fn admit_process(
+        &self,
+        theirs: &Hello,
+        source: SocketAddr,
+    ) -> Result<Arc<PeerProcess>, Refusal> {
+        // The source port of a connection tells an operator little.
+        let port = if theirs.port == 0 { source.port() } else { theirs.port };
+        let address: Arc<str> = SocketAddr::new(source.ip().to_canonical(), port).to_string().into();
+        match self.running_original(theirs).await {
+            Some(original) if original.incarnation != theirs.incarnation => {
+                let (me, original) = (self.identity.node, Arc::clone(&original.address));
+                Err(Refusal::ClonedDisk { me, node: theirs.from, original, clone: address })
+            }
+            original => self.replace_process(theirs, address, original.is_some()),
+        }
+    }
+
+    /// The process that runs on the caller's store at the peer's address. A restart and a clone send the same hello, so only a probe of
+    /// that process tells them apart. `None` without a probe if the caller is admitted in any case.
+    async fn running_original(&self, theirs: &Hello) -> Option<Arc<DialledProcess>> {
+        let dialled = {
+            let memory = self.memory();
+            let dialled = memory.dialled.get(&theirs.from).filter(|dialled| dialled.store == theirs.store)?;
+            let processes = memory.processes.get(&theirs.from);
+            let needs_probe = if dialled.incarnation == theirs.incarnation {
+                processes.is_some_and(|processes| processes.have_replaced(theirs.incarnation))
+            } else {
+                !processes.is_some_and(|processes| processes.is_current(theirs.incarnation))
+            };
+            needs_probe.then(|| Arc::clone(dialled))?
+        };
+        let wait_max = PROBE_WAIT_MAX.min(self.options.handshake_wait_max / 2);
+        dialled.is_running(wait_max).await.then_some(dialled)
+    }
+
+    fn replace_process(
+        &self,
+        theirs: &Hello,
+        address: Arc<str>,
+        is_original: bool,
+    ) -> Result<Arc<PeerProcess>, Refusal> {
         let peer = theirs.from;
         let mut memory = self.memory();
         let (incarnation, store) = (theirs.incarnation, theirs.store);
@@ -100,7 +157,19 @@ impl Registry {
             memory.processes.entry(peer).or_insert_with(|| PeerProcesses::new(incarnation, store));
         processes.set_store(recorded);
         let returns = processes.have_replaced(incarnation);
-        let process = processes.admit(incarnation, store).ok_or(Refusal::SameNode { node: peer })?;
+        if is_original {
+            processes.reinstate(incarnation);
+        }
+        let Some(process) = processes.admit(incarnation, store) else {
+            let admitted = memory.admitted_from.get(&peer).cloned().unwrap_or_default();
+            return Err(Refusal::SecondProcess {
+                me: self.identity.node,
+                node: peer,
+                admitted,
+                refused: address,
+            });
+        };
+        memory.admitted_from.insert(peer, address);
         memory.peers.entry(peer).and_modify(|refusal| *refusal = None);
         if let Some(known) = memory.incarnations.get(&peer).filter(|_| !returns) {
             known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
@@ -118,14 +187,20 @@ impl Registry {
     /// A peer, or a node that claims to be one, was refused or refused this node. Shown in the status, and reported to the node and its
     /// operator at growing intervals.
     pub(crate) fn refused(&self, peer: NodeId, code: u8, reason: &str) {
+        if let Some(refusal) = self.memory().peers.get_mut(&peer) {
+            *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
+        }
+        self.report_refusal(peer, code, reason);
+    }
+
+    /// Like [`refused`](Self::refused), but the status of the connection to the peer does not change.
+    pub(crate) fn report_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         let mut memory = self.memory();
         let subject = (peer, code);
-        let report = match memory.peers.get_mut(&peer) {
-            Some(refusal) => {
-                *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
-                memory.refusals.may_log(subject)
-            }
-            None => memory.refusals_of_others.may_log(subject),
+        let report = if memory.peers.contains_key(&peer) {
+            memory.refusals.may_log(subject)
+        } else {
+            memory.refusals_of_others.may_log(subject)
         };
         drop(memory);
         let Some(withheld) = report else {
@@ -182,6 +257,11 @@ impl Registry {
         self.memory().peers.entry(peer).and_modify(|refusal| *refusal = None);
     }
 
+    /// This process answers at the peer's address.
+    pub(crate) fn set_dialled(&self, peer: NodeId, process: Arc<DialledProcess>) {
+        self.memory().dialled.insert(peer, process);
+    }
+
     pub(crate) fn add(&self, peer: NodeId) {
         self.memory().peers.entry(peer).or_default();
     }
@@ -204,6 +284,8 @@ impl Registry {
         let mut memory = self.memory();
         memory.peers.remove(&peer);
         memory.processes.remove(&peer);
+        memory.admitted_from.remove(&peer);
+        memory.dialled.remove(&peer);
         memory.incarnations.remove(&peer);
     }
 

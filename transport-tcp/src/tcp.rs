@@ -179,7 +179,12 @@ impl Transport for Tcp {
         let listener = TcpListener::from_std(listener)
             .map_err(|error| TransportError(format!("cannot listen on {}: {error}", self.local_addr)))?;
         let (options, security) = (self.options.clone(), self.security.clone());
-        let registry = Arc::new(Registry::new(identity.clone(), options, security, Arc::clone(&self.inbox)));
+        let registry = Arc::new(Registry::new(
+            (identity.clone(), self.local_addr.port()),
+            options,
+            security,
+            Arc::clone(&self.inbox),
+        ));
         let (forget, forgotten) = mpsc::unbounded_channel();
         let resolver = self.resolver.clone().unwrap_or_else(|| Arc::new(System));
         let mut links = Links::new(Arc::clone(&registry), runtime, resolver, peers, forget);

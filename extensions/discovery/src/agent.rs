@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::assignment::Assignment;
-use crate::autopilot::Presence;
+use crate::autopilot::{Policy, Presence};
 use crate::bootstrap::{Bootstrap, Candidate, Message, Outbox, View};
 use crate::datagram::{Datagram, JoinOutcome, JoinRequest};
 use crate::gossip::Gossip;
@@ -32,6 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) struct Agent {
     expected: usize,
+    follows_moves: bool,
     state: State,
     gossip: Gossip,
     bootstrap: Bootstrap,
@@ -65,7 +66,7 @@ impl Agent {
         state: State,
         at: Location,
         seeds: Seeds,
-        (expected, voters): (usize, usize),
+        (expected, policy): (usize, Policy),
         mut rng: StdRng,
     ) -> Self {
         let me = Record {
@@ -81,8 +82,9 @@ impl Agent {
         let (vote, initial) = (state.vote.clone(), state.initial.clone());
         let mut agent = Self {
             expected,
+            follows_moves: policy.follows_moves,
             gossip: Gossip::new(me, rng.random()),
-            bootstrap: Bootstrap::new(state.machine, (expected, voters), vote, initial),
+            bootstrap: Bootstrap::new(state.machine, (expected, policy.voters), vote, initial),
             state,
             seeds,
             presence: Presence::Member,
@@ -153,6 +155,12 @@ impl Agent {
             self.gossip.say(|me| me.has_left = presence == Presence::Left);
             self.gossip.broadcast();
         }
+    }
+
+    /// A quorum accepts this machine's node, so another process with its data is a clone. Gossip is to report this machine again.
+    pub(crate) fn supersede_clone(&mut self) {
+        self.gossip.supersede_clone();
+        self.state.start = self.gossip.me().version.start;
     }
 
     /// When [`advance`](Self::advance) is to be called next.
@@ -245,8 +253,9 @@ impl Agent {
     /// Tells the others of this machine's place.
     fn introduce(&mut self) {
         let node = self.node();
-        let cluster = self.state.initial.as_ref().map(|initial| initial.cluster).filter(|_| node.is_some());
-        self.gossip.say(|me| (me.node, me.cluster) = (node, cluster));
+        let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
+        self.gossip.set_cluster(cluster);
+        self.gossip.say(|me| (me.node, me.cluster) = (node, node.and(cluster)));
         if self.initial_node().is_some() {
             self.gossip.broadcast(); // the other machines wait for a member to ask
         }
@@ -259,7 +268,7 @@ impl Agent {
         for machine in machines.iter().filter(|machine| machine.cluster == Some(cluster)) {
             let Some(NodeId(node)) = machine.node else { continue };
             self.state.last_node = self.state.last_node.max(node);
-            if machine.is_alive() {
+            if machine.is_alive() && self.follows_moves {
                 peers.retain(|_, address| *address != machine.address);
                 peers.insert(node, machine.address.clone());
             } else if machine.has_left {
@@ -322,7 +331,7 @@ impl Agent {
         let initial: Vec<(u64, String)> = (1..).zip(initial.map(|(_, address)| address.clone())).collect();
         let members =
             if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
-        let living = self.gossip.machines().into_iter().filter(Machine::is_alive);
+        let living = self.gossip.machines().into_iter().filter(|it| it.is_alive() && self.follows_moves);
         let living = living.filter_map(|machine| Some((machine.node?.0, machine.address)));
         // What was heard last counts, and an address belongs to one node.
         let mut peers = BTreeMap::new();

@@ -23,6 +23,10 @@ options! {
         /// than a restart of a machine takes.
         #[doc(alias("autopilot", "dead server cleanup"))]
         replace_after: Option<Duration> = [None] in [10 s ..],
+        /// Whether a member is followed to the new address that gossip reports. A machine that was started from an older disk image of a
+        /// member looks the same, and can cost acknowledged writes. If not set, the cluster waits until an operator sets the address. Use the
+        /// same value on each machine.
+        follow_moves: bool = [true] in [any],
         /// The secret that the members share. It encrypts what the machines send each other. Without it, any host that reaches the port can
         /// join the cluster, and send it wrong addresses.
         secret: Option<Secret> = [None] in [any],

@@ -81,12 +81,16 @@ impl DiscoveryConfig {
         }
         let (file, state) = open(folder.as_ref().to_owned()).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-        let policy = Policy { voters: self.expected.min(self.voters_max), replace_after: self.replace_after };
+        let policy = Policy {
+            voters: self.expected.min(self.voters_max),
+            replace_after: self.replace_after,
+            follows_moves: self.follow_moves,
+        };
         let agent = Agent::new(
             state,
             Location { endpoint, address, started_at },
             Seeds::new(seeds.len()),
-            (self.expected, policy.voters),
+            (self.expected, policy),
             StdRng::seed_from_u64(draw()?),
         );
         let driver = Driver::new(agent, socket, Seal::new(cluster, self.secret.as_ref()), file);
@@ -219,7 +223,8 @@ mod tests {
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));
-        let (machines, policy) = (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None });
+        let (machines, policy) =
+            (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None, follows_moves: true });
         tokio::spawn(Task::new(node.of_any_engine(), machines, commands, policy).run(requested, placed));
         let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
         let cause = ended.expect("the node ends").unwrap_err().to_string();

@@ -21,19 +21,13 @@ use crate::state_file::{State, StateFile};
 #[derive(Debug)]
 pub(crate) enum Command {
     /// The name of a seed was resolved.
-    Seed {
-        seed: usize,
-        addresses: Vec<SocketAddr>,
-    },
+    Seed { seed: usize, addresses: Vec<SocketAddr> },
     /// A node runs here, and takes requests of machines that want to join.
     Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
     /// The node's answer to such a request.
-    Answer {
-        to: SocketAddr,
-        machine: MachineId,
-        outcome: JoinOutcome,
-    },
-    Presence(Presence),
+    Answer { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
+    /// The state of the node, and whether it is connected to a quorum of the voters.
+    Presence { presence: Presence, reaches_quorum: bool },
     /// The node has removed itself. The driver answers once it has notified the other machines.
     Leave(oneshot::Sender<()>),
     /// Asks for the place of this machine, with the addresses that are known by now.
@@ -137,8 +131,13 @@ impl Driver {
             Command::Seed { seed, addresses } => self.agent.resolve_seed(seed, addresses),
             Command::Follow(member) => self.member = Some(member),
             Command::Answer { to, machine, outcome } => self.agent.answer(to, machine, outcome),
-            Command::Presence(_) if self.has_left => {}
-            Command::Presence(presence) => self.agent.set_presence(presence),
+            Command::Presence { .. } if self.has_left => {}
+            Command::Presence { presence, reaches_quorum } => {
+                self.agent.set_presence(presence);
+                if reaches_quorum {
+                    self.agent.supersede_clone();
+                }
+            }
             Command::Leave(done) => {
                 self.has_left = true;
                 self.agent.set_presence(Presence::Left);

@@ -52,6 +52,9 @@ const TOMBSTONE_KEPT: Duration = Duration::from_secs(30);
 /// A machine that has been silent for so long is forgotten.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
+/// Two processes that both reach a quorum supersede each other at most this often.
+const SUPERSEDE_EVERY: Duration = Duration::from_secs(2);
+
 pub(crate) struct Gossip {
     swim: Swim,
     timers: BTreeMap<(Duration, u64), Timer<Peer>>,
@@ -60,8 +63,12 @@ pub(crate) struct Gossip {
     records: Records,
     /// Since when nothing was heard of some machines.
     silent: BTreeMap<MachineId, Duration>,
-    /// It has logged that another process runs with its data.
-    has_twin: bool,
+    /// The cluster that this machine belongs to or is about to join.
+    cluster: Option<u64>,
+    /// The highest start of another process with this machine's data, until this machine has superseded it.
+    clone_start: Option<u64>,
+    /// No clone is superseded before this time.
+    supersede_at: Duration,
     /// It has logged that another cluster has its name.
     has_met_other_cluster: bool,
     exchange: Duration,
@@ -88,7 +95,9 @@ impl Gossip {
             me,
             records,
             silent: BTreeMap::new(),
-            has_twin: false,
+            cluster: None,
+            clone_start: None,
+            supersede_at: Duration::ZERO,
             has_met_other_cluster: false,
             exchange: Duration::ZERO,
             rng,
@@ -115,6 +124,21 @@ impl Gossip {
             self.me.version.change = self.me.version.change.saturating_add(1);
             self.records.take(self.me.clone());
         }
+    }
+
+    /// From now on the machines of other clusters are ignored.
+    pub(crate) const fn set_cluster(&mut self, cluster: Option<u64>) {
+        self.cluster = cluster;
+    }
+
+    /// Takes a later start than a process with this machine's data, if there is one. The others believe the record with the latest start.
+    pub(crate) fn supersede_clone(&mut self) {
+        let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else { return };
+        self.supersede_at = self.now + SUPERSEDE_EVERY;
+        self.say(|me| me.version.start = start.saturating_add(1));
+        let peer = Peer::of(&self.me);
+        self.of_swim(|swim, runtime| swim.change_identity(peer, runtime));
+        self.broadcast();
     }
 
     /// Where a machine receives datagrams.
@@ -238,9 +262,15 @@ impl Gossip {
         for record in records {
             if record.machine == self.me.machine {
                 // An earlier start of this machine, or a copy of its data that runs elsewhere.
-                if record.version > self.me.version && !std::mem::replace(&mut self.has_twin, true) {
+                let (start, me) = (record.version.start, &self.me);
+                if start >= me.version.start
+                    && record.started_at != me.started_at
+                    && Some(start) > self.clone_start
+                {
+                    self.clone_start = Some(start);
                     tracing::warn!(
-                        "another process runs with the data of this machine, at {}: stop one",
+                        "the machines at {} and {} have run on copies of one disk; stop the machine that the members refuse, and delete its data",
+                        me.address,
                         record.address
                     );
                 }
@@ -261,7 +291,7 @@ impl Gossip {
     }
 
     fn is_foreign(&self, record: &Record) -> bool {
-        record.cluster.zip(self.me.cluster).is_some_and(|(theirs, ours)| theirs != ours)
+        record.cluster.zip(self.cluster).is_some_and(|(theirs, ours)| theirs != ours)
     }
 
     fn fell_silent(&mut self, machine: MachineId, since: Duration) {

@@ -2,9 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
-use quorate::{FileLog, FileLogConfig, Membership, Node, NodeConfig, NodeId, Raft, Secret, Tcp};
+use quorate::{
+    FileLog, FileLogConfig, Membership, Node, NodeConfig, NodeId, Raft, RecoveryMode, Secret, Tcp,
+};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;
 use tests::ports::free_ports;
@@ -49,16 +53,21 @@ impl Site {
         let discovery = eventually("its port", start).await;
         let place = timeout(PATIENCE, discovery.assignment()).await.expect("it gets a place").unwrap();
         let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
+        // The storage cannot tell an image of a whole disk from the original.
+        let log = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
         let builder = Node::builder("site", place.node, place.members, Sum::default())
             .engine::<Raft>()
             .config(NodeConfig::default().request_deadline(PATIENCE / 3))
-            .storage(
-                FileLog::open_with_config(folder, FileLogConfig::default().segment_bytes(1 << 20)).unwrap(),
-            )
+            .storage(FileLog::open_with_config(folder, log).unwrap())
             .transport(listener.with_peers(place.node, place.peers).with_secret(secret()));
         let node = if place.joins { builder.join() } else { builder }.start().unwrap();
         discovery.follow(&node).await;
         Running { discovery, node }
+    }
+
+    /// Copies the directory of a machine to `image`.
+    fn take_image(&self, folder: &str) {
+        copy(&self.folder.path().join(folder), &self.folder.path().join("image"));
     }
 
     /// A cluster that has counted to 1.
@@ -96,8 +105,21 @@ impl Running {
         eventually("a read", async || self.node.read(|sum| sum.0).await.ok()).await
     }
 
+    async fn note_with(&self, words: &str) -> String {
+        eventually(words, async || self.node.status().notes.into_iter().find(|note| note.contains(words)))
+            .await
+    }
+
     async fn stop(self) {
         self.node.shutdown().await;
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        if entry.path().is_dir() { copy(&entry.path(), &to) } else { _ = fs::copy(entry.path(), to).unwrap() }
     }
 }
 
@@ -231,4 +253,65 @@ async fn options_and_folders_that_cannot_work_are_refused_by_name() {
     std::fs::write(site.folder.path().join("file"), "").unwrap();
     let refusal = start(DiscoveryConfig::default(), "file/a").await;
     assert!(refusal.contains("file/a/discovery") && refusal.contains("check the folder"), "{refusal}");
+}
+
+#[tokio::test]
+async fn clone_of_a_running_machine_is_refused_and_the_original_keeps_its_address() {
+    let site = Site::new(None);
+    let [first, _second, third] = site.three().await;
+    third.stop().await;
+    site.take_image("c");
+    let original = site.start("c", 2).await;
+    original.count_to(2).await;
+    // A later start makes gossip prefer the clone.
+    site.start("image", 3).await.stop().await;
+    let clone = site.start("image", 3).await;
+    for running in [&first, &clone] {
+        let note = running.note_with("which runs on a copy of its disk").await;
+        assert!(note.contains(&format!("the member runs at {}", site.address(2))), "{note}");
+        assert!(note.contains(&format!("stop the process at {}", site.address(3))), "{note}");
+    }
+    let why = clone.node.status().why_no_leader().unwrap();
+    assert!(why.starts_with("two processes call themselves"), "{why}");
+    original.count_to(5).await;
+
+    clone.stop().await;
+    let is_original =
+        |it: &Machine| it.node == Some(original.id()) && it.address == site.address(2) && it.is_alive();
+    sleep(Duration::from_millis(500)).await; // for the last record of the clone to spread
+    eventually("gossip of the original", async || first.discovery.machines().into_iter().find(is_original))
+        .await;
+    assert_eq!(first.node.members().await.unwrap().address(original.id()), Some(&*site.address(2)));
+}
+
+#[tokio::test]
+async fn older_image_at_a_new_address_waits_for_the_operator_if_moves_are_not_followed() {
+    let mut site = Site::new(None);
+    site.config = site.config.follow_moves(false);
+    let [first, second, third] = site.three().await;
+    third.stop().await;
+    site.take_image("c");
+    let third = site.start("c", 2).await;
+    second.stop().await;
+    first.count_to(22).await;
+    tokio::join!(first.stop(), third.stop());
+
+    let image = site.start("image", 3).await;
+    let second = site.start("b", 1).await;
+    let note = second.note_with("discovery follows no moves").await;
+    assert!(note.contains(&format!("quorate address {} {}", image.id(), site.address(3))), "{note}");
+    let reads =
+        [&second, &image].map(|running| timeout(Duration::from_secs(5), running.node.read(|sum| sum.0)));
+    let [one, other] = reads;
+    let reads: [_; 2] = tokio::join!(one, other).into();
+    assert!(!reads.iter().any(|read| matches!(read, Ok(Ok(_)))), "{reads:?}");
+
+    // The operator has found the newest disk, and confirms its new address.
+    image.stop().await;
+    let first = site.start("a", 0).await;
+    assert!(second.sum().await >= 22);
+    let moved = site.start("c", 4).await;
+    eventually("the new address", async || first.node.set_address(moved.id(), &site.address(4)).await.ok())
+        .await;
+    assert!(moved.sum().await >= 22);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, PeerConnection, Reach, Role, StoreId};
+use consensus_api::{NodeId, PeerConnection, PeerRefusalKind, Reach, Role, StoreId};
 use node::Status;
 use serde::Serialize;
 
@@ -79,8 +79,13 @@ pub fn problems(
         if peer.reach == Reach::Closed && members.contains(peer.peer) {
             // Without a leader no member can be moved or removed.
             let is_led = status.leader.is_some() && status.role != Role::Peer;
-            let remedies =
-                if is_led { vec![address(peer.peer, admin_command), remove(peer.peer)] } else { Vec::new() };
+            // A peer that refuses a duplicate process is healthy.
+            let is_duplicate = peer.refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::SameNode);
+            let remedies = if is_led && !is_duplicate {
+                vec![address(peer.peer, admin_command), remove(peer.peer)]
+            } else {
+                Vec::new()
+            };
             found.push(Problem { severity: Severity::Warning, text: out_of_reach(peer), remedies });
         }
     }

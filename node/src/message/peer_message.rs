@@ -57,6 +57,8 @@ pub(crate) enum PeerMessage<M> {
     Version { version: ClusterVersion, asks: bool, form: u32 },
     /// The state that this initial member was given. Members of the first release drop it in the same way.
     GivenState(GivenState),
+    /// States of that store, in the body: its history if it is the sender's store, else the highest state that the sender has seen of it.
+    DurableStates { of: StoreId },
     /// Asks for the members' addresses. Sent only to nodes that have reported their version: the first release could not read it.
     MembersWanted,
     /// The answer: the members, with their addresses.
@@ -148,6 +150,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Members(_)
             | Self::Form(_)
             | Self::GivenState(_)
+            | Self::DurableStates { .. }
             | Self::Version { .. } => Lane::Control,
         }
     }
@@ -165,7 +168,10 @@ impl<M: Message> PeerMessage<M> {
             Self::AdminRequest { .. } => 8,
             Self::AdminRequestEnded { .. } => 9,
             Self::StoreQuery => 10,
-            Self::StoreVerdict { .. } | Self::Version { .. } | Self::GivenState(_) => 11,
+            Self::StoreVerdict { .. }
+            | Self::Version { .. }
+            | Self::GivenState(_)
+            | Self::DurableStates { .. } => 11,
             Self::SnapshotDelegated { .. } => 12,
             Self::SnapshotProgress { .. } => 13,
             Self::Readmit { .. } => 14,
@@ -246,6 +252,7 @@ impl<M: Message> PeerMessage<M> {
                 put_verdict(out, *verdict);
             }
             Self::GivenState(state) => version::put_state(out, *state),
+            Self::DurableStates { of } => version::put_store(out, *of),
             Self::Version { version, asks, form } => version::put(out, *version, *asks, *form),
         }
     }
@@ -314,6 +321,7 @@ impl<M: Message> PeerMessage<M> {
             11 => match StoreId(from.try_get_u128_le()?) {
                 version::VERSION_MARK => version::get(from)?,
                 version::GIVEN_STATE_MARK => version::get_state(from)?,
+                version::DURABLE_STATES_MARK => version::get_store(from)?,
                 asked => Self::StoreVerdict { asked, verdict: get_verdict(from)? },
             },
             12 => Self::SnapshotDelegated {

@@ -19,6 +19,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Arrival::Frame { from: peer, .. } | Arrival::Connected(peer) = &arrival {
             self.requests.forwarding.hears(*peer);
         }
+        if let Arrival::Connected(peer) = &arrival {
+            self.rollback.connected(*peer, &mut self.cx);
+        }
         match arrival {
             Arrival::Frame { from, frame } => self.frame(from, frame),
             Arrival::Connected(peer) if self.members.bootstrap.is_some() => {
@@ -56,7 +59,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Engine(message)
                 if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
             {
-                self.engine_message(from, message, attachment); // nearly always
+                self.engine_message((from, store), message, attachment); // nearly always
             }
             message => self.any_message((from, store), message, attachment),
         }
@@ -81,6 +84,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::GivenState(state) => self.members.given_state_received(from, state, cx),
+            PeerMessage::DurableStates { of } if of != store => {
+                self.seen_state_received(from, of, attachment)
+            }
             PeerMessage::Readmit { lost } => self.members.readmit(from, (lost, store), in_force, cx),
             _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
                 self.member_message((from, store), message, attachment);
@@ -116,7 +122,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let own = self.cx.identity.incarnation;
         let (in_force, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::Engine(message) => self.engine_message(from, message, attachment),
+            PeerMessage::Engine(message) => self.engine_message((from, store), message, attachment),
             PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
             PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
                 if incarnation == own {
@@ -157,6 +163,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.snapshot_sent(to, Some(upto));
                 }
             }
+            PeerMessage::DurableStates { .. } => self.history_received((from, store), attachment),
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, in_force, cx),
             PeerMessage::Members(members) => self.members.peers.hear(from, &members, in_force, cx),
             PeerMessage::Form(form) => self.members.versions.forms.learn(self.cx.now, from, form),
@@ -170,7 +177,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    fn engine_message(&mut self, from: NodeId, message: E::Message, attachment: Attachment) {
+    fn engine_message(
+        &mut self,
+        (from, store): (NodeId, StoreId),
+        message: E::Message,
+        attachment: Attachment,
+    ) {
+        if !self.witness((from, store), &message) {
+            return;
+        }
         self.cx.surplus.sender = Some(from);
         if attachment.len() == 0 {
             self.step(Event::Message { from, message, entries: &mut [] });

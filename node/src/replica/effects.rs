@@ -139,6 +139,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if own {
             self.buffers.own_entries.push(OwnEntries { message: outgoing.message, attachment });
         } else if !self.needs_a_snapshot(to) {
+            self.record_assertion(to, &outgoing.message);
             self.cx.send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
         }
         self.buffers.sent.push(Sent { to, first, last, bytes });
@@ -155,6 +156,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return self.log.writes.hold(seq, outgoing);
         }
         let to = outgoing.to;
+        self.record_assertion(to, &outgoing.message);
         self.cx.send_of_engine(outgoing);
         self.delay_frame(to);
     }
@@ -172,6 +174,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let mut still_true = self.engine.still_true(&held.message);
             still_true |= mutated("node/held-message-sent-though-overwritten");
             if still_true {
+                self.record_assertion(held.to, &held.message);
                 self.cx.send_of_engine(held);
             }
         }

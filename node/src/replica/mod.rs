@@ -22,6 +22,7 @@ mod proposing;
 mod recovery;
 pub(crate) mod requests;
 pub(crate) mod rest;
+mod rollback;
 pub(crate) mod snapshot_transfer;
 mod surplus;
 mod timers;
@@ -50,6 +51,7 @@ pub(crate) use crate::replica::requests::proposals::NODE_STOPPED;
 use crate::replica::requests::proposals::Unawaited;
 use crate::replica::requests::queue::QueuedCommand;
 use crate::replica::rest::Activity;
+use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 
 /// Buffers that are reused between steps.
@@ -80,6 +82,7 @@ pub struct Replica<E: Engine, P, R> {
     requests: Requests<P, R>,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
+    rollback: RollbackGuard,
     defers_commit_notice: bool,
     stopped: Option<String>,
     buffers: Buffers<E::Message>,

@@ -16,6 +16,7 @@ use crate::replica::notes::Notes;
 use crate::replica::outputs::Outputs;
 use crate::replica::requests::PackedRequests;
 use crate::replica::rest::Activity;
+use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::{Buffers, Replica};
 
@@ -34,6 +35,7 @@ pub(crate) struct PackedReplica<E> {
     apply: PackedApply,
     requests: PackedRequests,
     members: PackedMembers,
+    rollback: RollbackGuard,
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -52,6 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply,
             requests,
             members,
+            rollback,
             transfers: _,
             defers_commit_notice: _,
             stopped: _,
@@ -74,6 +77,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: apply.pack(),
             requests: requests.pack(),
             members: members.into_inner().pack(),
+            rollback,
         }
     }
 }
@@ -100,6 +104,7 @@ impl<E: Engine> PackedReplica<E> {
             apply,
             requests,
             members,
+            rollback,
         } = self;
         Replica {
             effects: Effects::after(written),
@@ -108,6 +113,7 @@ impl<E: Engine> PackedReplica<E> {
             requests: requests.unpack(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
             members: WatchedMembers::new(members.unpack(&options)),
+            rollback,
             defers_commit_notice: false,
             stopped: None,
             buffers: Buffers::default(),

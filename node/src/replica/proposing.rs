@@ -143,6 +143,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// The transport did not take a frame from [`Outputs::frames`](crate::replica::Outputs::frames).
     pub fn not_sent(&mut self, now: Time, to: NodeId, forwards: Option<u64>, error: SendError) {
         self.cx.now = now;
+        self.rollback.resend_history(to);
         match (forwards, error) {
             (Some(sequence), SendError::TooLarge) => {
                 let reason = format!("the request makes a larger frame than node {to} accepts");

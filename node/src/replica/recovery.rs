@@ -15,6 +15,7 @@ use crate::replica::members::bootstrap::Bootstrap;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::outputs::Outputs;
 use crate::replica::requests::Requests;
+use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::{Buffers, Replica};
 
@@ -77,6 +78,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             requests: Requests::new(&identity, &options),
             transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
             members: WatchedMembers::new(members),
+            rollback: RollbackGuard::new(&engine, identity.store, restored),
             defers_commit_notice: false,
             stopped: None,
             buffers: Buffers::default(),

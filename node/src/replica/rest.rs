@@ -91,6 +91,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let sent = self.cx.frames.len();
         self.frame(from, Frame { head, body: Bytes::new() });
         self.cx.frames.truncate(sent);
+        self.rollback.resend_history(from);
     }
 
     /// Tells members apart whose programs differ in what they can read.

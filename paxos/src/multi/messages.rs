@@ -1,7 +1,7 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire};
+use consensus_api::{DurableState, Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire};
 
 use crate::quorum_config::QuorumConfig;
 
@@ -136,6 +136,17 @@ impl consensus_api::Message for Message {
                 Lane::Data
             }
             _ => Lane::Control,
+        }
+    }
+
+    #[inline]
+    fn asserts(&self) -> Option<DurableState> {
+        match self.body {
+            Body::Accepted { last, .. } => Some(DurableState::new(self.ballot, last)),
+            Body::Prepare { .. } | Body::Promise { .. } | Body::Accept(_) | Body::AcceptNoops { .. } => {
+                Some(DurableState::new(self.ballot, Index::ZERO))
+            }
+            _ => None,
         }
     }
 

@@ -29,9 +29,9 @@ use std::time::Duration;
 
 use consensus_api::prefetch::prefetch_room;
 use consensus_api::{
-    Capabilities, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits, Generation,
-    Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress, Role, Setup, Standing,
-    StartError, Time, TrackedLog,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
+    Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress, Role, Setup,
+    Standing, StartError, Time, TrackedLog,
 };
 
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
@@ -223,6 +223,10 @@ impl Engine for MultiPaxos {
             commit: self.commit,
             last: self.log.last(),
         }
+    }
+
+    fn recovered_state(&self) -> Option<DurableState> {
+        Some(DurableState::new(self.acceptor.promised(), self.log.last()))
     }
 
     fn membership(&self) -> &Membership {

@@ -1,7 +1,7 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Generation, Index, Lane, MessageError, Wire as _, wire};
+use consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
 
 use crate::quorum::Quorums;
 
@@ -114,6 +114,15 @@ impl consensus_api::Message for Message {
         match self.body {
             Body::Accept { .. } | Body::Value { .. } | Body::Learn { .. } => Lane::Data,
             _ => Lane::Control,
+        }
+    }
+
+    #[inline]
+    fn asserts(&self) -> Option<DurableState> {
+        match self.body {
+            Body::Accepted { slot } => Some(DurableState::new(self.ballot, slot)),
+            Body::Prepare { .. } | Body::Promise { .. } => Some(DurableState::new(self.ballot, Index::ZERO)),
+            _ => None,
         }
     }
 

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use consensus_api::{
-    Capabilities, Effects, Engine, EngineName, Entry, Event, FlowLimits, Generation, Index, LogSummary,
-    Membership, NodeId, Outcome, PeerProgress, ProposalId, Refusal, Role, Setup, Standing, StartError, Time,
-    TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, Engine, EngineName, Entry, Event, FlowLimits, Generation, Index,
+    LogSummary, Membership, NodeId, Outcome, PeerProgress, ProposalId, Refusal, Role, Setup, Standing,
+    StartError, Time, TrackedLog, UnhashedTime,
 };
 
 pub use messages::{Body, Message, PollRound, Won};
@@ -156,6 +156,10 @@ impl Engine for Paxos {
             commit: self.commit,
             last: self.log.last(),
         }
+    }
+
+    fn recovered_state(&self) -> Option<DurableState> {
+        Some(DurableState::new(self.acceptor.promised(), self.log.last()))
     }
 
     fn membership(&self) -> &Membership {

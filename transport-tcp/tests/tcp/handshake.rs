@@ -210,7 +210,8 @@ async fn an_answerer_of_another_version() {
     let mut a = Member::start(listen().await, &me, &[(2, b.local_addr().unwrap())], options());
     let (stream, _) = b.accept().await.unwrap();
     let mut speaker = Speaker { stream };
-    assert_eq!(speaker.hear().await.unwrap().head, hello([1, 1], &me, 2));
+    let port = a.tcp.local_addr().port().to_le_bytes();
+    assert_eq!(speaker.hear().await.unwrap().head, [&hello([1, 1], &me, 2)[..], &port].concat());
     speaker.say(&Wire::hello(&hello([7, 9], &identity(2), 1)).bytes()).await;
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));

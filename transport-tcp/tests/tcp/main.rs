@@ -6,6 +6,7 @@ mod addresses;
 mod bounds;
 #[cfg(feature = "tls")]
 mod certificates;
+mod clones;
 mod delivery;
 mod floods;
 mod handshake;

@@ -24,6 +24,8 @@ pub(crate) struct Policy {
     pub(crate) voters: usize,
     /// A member is removed once it has been dead for so long. `None`: never.
     pub(crate) replace_after: Option<Duration>,
+    /// Members are dialled at the addresses that gossip reports.
+    pub(crate) follows_moves: bool,
 }
 
 /// A member, by the log and by the node's own connections.
@@ -147,8 +149,18 @@ impl Autopilot {
         self.machines.iter().filter(move |machine| machine.node == Some(node))
     }
 
-    /// Where gossip has found the members that are out of reach. Every node looks for them there, also without a leader.
+    /// Where to look for the members that are out of reach. Every node does that, also without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.sightings().filter(|_| self.policy.follows_moves)
+    }
+
+    /// The addresses of unreachable members that an operator has to confirm, if they are new.
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.sightings().filter(|_| !self.policy.follows_moves)
+    }
+
+    /// Where gossip has found the members that are out of reach.
+    fn sightings(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.members.iter().filter(|member| !member.is_connected).filter_map(|member| {
             let machine = self.machines_of(member.node).find(|machine| machine.is_alive())?;
             Some((member.node, &*machine.address))

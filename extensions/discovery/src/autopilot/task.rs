@@ -32,6 +32,8 @@ pub(crate) struct Task<S: StateMachine> {
     presence: PresenceTracker,
     /// For each member that is suspected, how many notes it has got.
     notes: BTreeMap<NodeId, usize>,
+    /// The new addresses that the operator was asked to confirm.
+    unconfirmed: BTreeMap<NodeId, String>,
     began: Instant,
 }
 
@@ -43,7 +45,16 @@ impl<S: StateMachine> Task<S> {
         policy: Policy,
     ) -> Self {
         let (autopilot, presence) = (Autopilot::new(policy), PresenceTracker::new(policy.replace_after));
-        Self { node, machines, commands, autopilot, presence, notes: BTreeMap::new(), began: Instant::now() }
+        Self {
+            node,
+            machines,
+            commands,
+            autopilot,
+            presence,
+            notes: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            began: Instant::now(),
+        }
     }
 
     /// Runs until the node stops, or discovery ends. If discovery has failed, so does the node; if the service has dropped it, the node's
@@ -100,6 +111,7 @@ impl<S: StateMachine> Task<S> {
         let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), is_led);
         self.observe(&status, &status.membership);
         self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
+        self.note_moves(&status);
         self.note_suspicions(&status.membership);
         if status.role == Role::Leader
             && !status.membership.is_joint()
@@ -107,7 +119,26 @@ impl<S: StateMachine> Task<S> {
         {
             let _ = self.take(step, &reason).await; // a failure is noted
         }
-        Some(Command::Presence(presence))
+        let reaches_quorum = status.membership.quorum_holds(|node| is_connected(&status, node));
+        Some(Command::Presence { presence, reaches_quorum })
+    }
+
+    /// Adds a note for each new address that waits for the operator.
+    fn note_moves(&mut self, status: &Status) {
+        let mut unconfirmed = BTreeMap::new();
+        for (node, address) in self.autopilot.unconfirmed() {
+            let dialled = status.connections.iter().find(|it| it.peer == node && it.reach == Reach::Closed);
+            let Some(old) = dialled.map(|it| &*it.address).filter(|old| *old != address) else { continue };
+            if self.unconfirmed.get(&node).is_none_or(|noted| noted != address) {
+                self.node.note(format!(
+                    "node {node} does not answer at {old}, and a machine at {address} claims to be node {node}; discovery follows no \
+                     moves; if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader \
+                     restart this node once with moves followed; if it runs on an older image, stop it and delete its data"
+                ));
+            }
+            unconfirmed.insert(node, address.to_owned());
+        }
+        self.unconfirmed = unconfirmed;
     }
 
     fn observe(&mut self, status: &Status, members: &Membership) {

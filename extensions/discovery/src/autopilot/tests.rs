@@ -4,7 +4,7 @@ use super::*;
 use crate::machine::MachineId;
 
 const AFTER: Duration = Duration::from_secs(60);
-const POLICY: Policy = Policy { voters: 3, replace_after: Some(AFTER) };
+const POLICY: Policy = Policy { voters: 3, replace_after: Some(AFTER), follows_moves: true };
 
 fn address(host: u64) -> String {
     format!("10.0.0.{host}:7000")

@@ -88,7 +88,7 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
     let ((rumours, heard), (commands, mut commanded)) = (watch::channel(Vec::new()), mpsc::channel(8));
     tokio::spawn(async move { while commanded.recv().await.is_some() {} });
-    let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)) };
+    let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)), follows_moves: true };
     let follow = |node: &Node<History>| {
         let (requests, requested) = mpsc::channel(8);
         tokio::spawn(

@@ -5,3 +5,4 @@ mod log;
 mod network;
 mod noise;
 mod simulated;
+mod two_clusters;

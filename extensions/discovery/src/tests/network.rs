@@ -75,7 +75,7 @@ impl Network {
             now: Duration::ZERO,
             processes: BTreeMap::new(),
             log: Log::default(),
-            policy: Policy { voters: expected.min(VOTERS_MAX), replace_after },
+            policy: Policy { voters: expected.min(VOTERS_MAX), replace_after, follows_moves: true },
             delay_max: Duration::from_millis(10),
             traffic: None,
             expected,
@@ -96,7 +96,7 @@ impl Network {
         let (state, rng) =
             (State { start: state.start + 1, ..state }, StdRng::seed_from_u64(self.rng.random()));
         let process = Process {
-            agent: Agent::new(state, location, seeds, (self.expected, self.policy.voters), rng),
+            agent: Agent::new(state, location, seeds, (self.expected, self.policy), rng),
             autopilot: Autopilot::new(self.policy),
             presence: PresenceTracker::new(self.policy.replace_after),
             hints: BTreeMap::new(),

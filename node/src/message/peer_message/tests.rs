@@ -39,6 +39,10 @@ fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
     let given = GivenState { bytes: 5, sum: 6 };
     let to_nobody = [
         (
+            PeerMessage::DurableStates { of: StoreId(7) },
+            "0b 737461746573206f662073746f72653a 02 07000000000000000000000000000000",
+        ),
+        (
             PeerMessage::Version { version, asks: false, form: 4 },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),

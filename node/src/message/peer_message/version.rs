@@ -53,3 +53,19 @@ pub(crate) fn get<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (asks, form) = (from.try_get_u32_le()? & 1 != 0, from.try_get_u32_le()?);
     Ok(PeerMessage::Version { version, asks, form })
 }
+
+/// The marker of [`PeerMessage::DurableStates`].
+pub(crate) const DURABLE_STATES_MARK: StoreId = StoreId(u128::from_le_bytes(*b"states of store:"));
+
+pub(crate) fn put_store(out: &mut BytesMut, store: StoreId) {
+    out.put_u128_le(DURABLE_STATES_MARK.0);
+    out.put_u8(2);
+    out.put_u128_le(store.0);
+}
+
+pub(crate) fn get_store<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
+    if from.try_get_u8()? != 2 {
+        return Err(MessageError("an unknown message about a store"));
+    }
+    Ok(PeerMessage::DurableStates { of: StoreId(from.try_get_u128_le()?) })
+}

@@ -132,6 +132,11 @@ impl<M> WritePipeline<M> {
         self.held.push_back((seq, message));
     }
 
+    /// Drops all held messages.
+    pub(crate) fn drop_held(&mut self) {
+        self.held = SmallQueue::new();
+    }
+
     /// Whether a held message may be released.
     pub(crate) fn may_release(&self) -> bool {
         self.held.front().is_some_and(|(seq, _)| *seq <= self.durable)

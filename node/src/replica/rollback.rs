@@ -1,0 +1,234 @@
+//! [`RollbackGuard`]: detects that a member runs on an older state of its disk, with the other members as witnesses.
+//!
+//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node remembers, in memory, the highest state that it has seen of
+//! each peer's store. Each node also knows its own [`History`].
+//!
+//! 1. A node sends its history before its first engine message on a connection. A leader acknowledges no entries, so it repeats its history
+//!    while its log grows.
+//! 2. If the history does not explain what the witness has seen, the witness *doubts* the peer: it drops the peer's engine messages, and
+//!    sends what it has seen. It also sends that on every new connection.
+//! 3. A node whose history explains that state answers with the history, which ends the doubt. Any other node stops.
+//!
+//! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
+//! trip at most, and never stops a node.
+
+use bytes::{Buf, BufMut, Bytes};
+use consensus_api::{DurableState, Engine, Generation, Index, Message, NodeId, Role, StoreId, Time};
+
+use crate::message::attachment::Attachment;
+use crate::message::peer_message::NodeMessage;
+use crate::replica::Replica;
+use crate::replica::context::Context;
+use crate::small_map::SmallMap;
+
+/// A doubt ends after this many election timeouts, because the peer may have been replaced by a release that cannot answer.
+const DOUBT_TIMEOUTS: u32 = 10;
+
+#[derive(Debug)]
+pub(crate) struct RollbackGuard {
+    /// `None` if the engine reports no state, or the store has no ID.
+    history: Option<History>,
+    peers: SmallMap<NodeId, Peer>,
+}
+
+/// The states of a store that one incarnation of its node accounts for.
+#[derive(Clone, Copy, Debug)]
+struct History {
+    /// The state at the start.
+    recovered: DurableState,
+    /// The lowest and the highest state above `recovered` that this incarnation has asserted. Both are zero until it asserts such a state.
+    first: DurableState,
+    last: DurableState,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Peer {
+    /// The peer's store, and the highest state that it has asserted.
+    store: StoreId,
+    seen: DurableState,
+    doubted_until: Time,
+    /// The peer has been sent this node's history on the current connection.
+    has_history: bool,
+    /// The durable commit index when the history was last sent, and the earliest time to repeat it.
+    reported_commit: Index,
+    report_at: Time,
+}
+
+impl History {
+    fn explains(&self, state: DurableState) -> bool {
+        state <= self.recovered || (self.first..=self.last).contains(&state)
+    }
+
+    fn assert(&mut self, state: DurableState) {
+        if state > self.recovered {
+            self.first = if self.first > self.recovered { self.first.min(state) } else { state };
+            self.last = self.last.max(state);
+        }
+    }
+}
+
+impl RollbackGuard {
+    /// `restored` is the last entry of the newest snapshot, which the log may not record yet.
+    pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
+        let history = engine.recovered_state().filter(|_| store != StoreId::default()).map(|state| History {
+            recovered: DurableState::new(state.generation, state.index.max(restored)),
+            first: DurableState::default(),
+            last: DurableState::default(),
+        });
+        Self { history, peers: SmallMap::default() }
+    }
+
+    /// Frames to this peer may have been lost, so the history is sent again.
+    pub(crate) fn resend_history(&mut self, peer: NodeId) {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            peer.has_history = false;
+        }
+    }
+
+    /// There is a new connection to this peer, which may have restarted.
+    pub(crate) fn connected(&mut self, peer: NodeId, cx: &mut Context) {
+        self.resend_history(peer);
+        if let Some(known) = self.peers.get(peer).filter(|known| known.seen != DurableState::default()) {
+            send_states(peer, known.store, &[known.seen], cx);
+        }
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Called before a message of the engine is sent. Sends the history first, if it is due.
+    #[inline]
+    pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
+        let Some(history) = &mut self.rollback.history else { return };
+        if let Some(state) = message.asserts() {
+            history.assert(state);
+        }
+        let proposes = matches!(self.cx.standing.role, Role::Leader | Role::Peer);
+        let is_due = self.rollback.peers.get(to).is_none_or(|peer| {
+            !peer.has_history
+                || proposes
+                    && self.cx.now >= peer.report_at
+                    && self.log.durable_commit() > peer.reported_commit
+        });
+        if is_due {
+            self.send_history(to);
+        }
+    }
+
+    /// Records what a message of the engine asserts. Returns whether the engine may get the message.
+    #[inline]
+    pub(super) fn witness(&mut self, (from, store): (NodeId, StoreId), message: &E::Message) -> bool {
+        let now = self.cx.now;
+        let peer = self.witnessed(from, store);
+        if now < peer.doubted_until {
+            let seen = peer.seen;
+            send_states(from, store, &[seen], &mut self.cx);
+            return false;
+        }
+        if let Some(state) = message.asserts() {
+            peer.seen = peer.seen.max(state);
+        }
+        true
+    }
+
+    /// A member sends the history of its store.
+    #[cold]
+    pub(super) fn history_received(&mut self, (from, store): (NodeId, StoreId), body: Attachment) {
+        let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
+            return self.note(format!("node {from} sent an invalid history of its disk"));
+        };
+        let doubted_until = self.cx.now + self.cx.options.timing.election_timeout_max * DOUBT_TIMEOUTS;
+        let peer = self.witnessed(from, store);
+        if (History { recovered, first, last }).explains(peer.seen) {
+            (peer.seen, peer.doubted_until) = (peer.seen.max(last), Time::ZERO);
+        } else {
+            peer.doubted_until = doubted_until;
+            let seen = peer.seen;
+            send_states(from, store, &[seen], &mut self.cx);
+        }
+    }
+
+    /// A witness sends the highest state that it has seen of `store`.
+    #[cold]
+    pub(super) fn seen_state_received(&mut self, witness: NodeId, store: StoreId, body: Attachment) {
+        // The witness may have seen an earlier disk of this node.
+        let Some(history) = self.rollback.history.filter(|_| store == self.cx.identity.store) else { return };
+        let Some([seen]) = decode_states(body.into_bytes()) else {
+            return self.note(format!("node {witness} sent an invalid state of this node's disk"));
+        };
+        if history.explains(seen) {
+            return self.send_history(witness);
+        }
+        // No vote or acknowledgement may leave from now on.
+        self.cx.frames.clear();
+        self.log.writes.drop_held();
+        self.stop(rolled_back((self.cx.identity.node, history.recovered), (witness, seen)));
+    }
+
+    #[cold]
+    fn send_history(&mut self, to: NodeId) {
+        let Some(history) = &mut self.rollback.history else { return };
+        // Entries that are committed and durable are never truncated.
+        let commit = self.log.durable_commit();
+        history.assert(DurableState::new(history.recovered.max(history.last).generation, commit));
+        let states = [history.recovered, history.first, history.last];
+        send_states(to, self.cx.identity.store, &states, &mut self.cx);
+        // A host has too many groups to add a message for each heartbeat.
+        let timing = self.cx.options.timing;
+        let report_at =
+            self.cx.now + if self.cx.is_hosted { timing.election_timeout_min } else { timing.heartbeat };
+        let peer = self.rollback_peer(to);
+        (peer.has_history, peer.reported_commit, peer.report_at) = (true, commit, report_at);
+    }
+
+    /// The record of a peer that sends from this store.
+    #[inline]
+    fn witnessed(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
+        let peer = self.rollback_peer(node);
+        if peer.store != store {
+            (peer.store, peer.seen, peer.doubted_until) = (store, DurableState::default(), Time::ZERO);
+        }
+        peer
+    }
+
+    #[inline]
+    fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
+        let peers = &mut self.rollback.peers;
+        if peers.get(node).is_none() {
+            let members = self.engine.membership();
+            peers.retain(|peer| members.contains(peer));
+        }
+        peers.get_or(node, Peer::default())
+    }
+}
+
+fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Context) {
+    let mut body = Vec::with_capacity(size_of_val(states));
+    for state in states {
+        state.generation.encode(&mut body);
+        body.put_u64_le(state.index.0);
+    }
+    cx.send_with(to, &NodeMessage::DurableStates { of: store }, Bytes::from(body).into(), None);
+}
+
+/// Ignores the bytes that a later version may append.
+fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
+    let mut states = [DurableState::default(); N];
+    for state in &mut states {
+        *state = DurableState::new(Generation::decode(&mut body).ok()?, Index(body.try_get_u64_le().ok()?));
+    }
+    Some(states)
+}
+
+fn rolled_back((node, recovered): (NodeId, DurableState), (witness, seen): (NodeId, DurableState)) -> String {
+    let describe = |DurableState { generation, index }| match index {
+        Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),
+        index => format!("entry {index} in term or ballot {}", generation.round),
+    };
+    format!(
+        "the disk of node {node} was rolled back, or is an outdated copy: node {witness} has seen it at {}, but it started at {}, so it has \
+         lost votes or acknowledged entries; do not start node {node} on this disk again: use the disk with its newest state, or remove node \
+         {node}, empty its data directory and add it again",
+        describe(seen),
+        describe(recovered)
+    )
+}
