@@ -250,7 +250,7 @@ async fn options_and_folders_that_cannot_work_are_refused_by_name() {
     assert!(refusal.contains("expected") && refusal.contains("1000"), "{refusal}");
     let refusal = start(DiscoveryConfig::default().replace_after(Some(Duration::ZERO)), "a").await;
     assert!(refusal.contains("replace_after") && refusal.contains("10"), "{refusal}");
-    std::fs::write(site.folder.path().join("file"), "").unwrap();
+    fs::write(site.folder.path().join("file"), "").unwrap();
     let refusal = start(DiscoveryConfig::default(), "file/a").await;
     assert!(refusal.contains("file/a/discovery") && refusal.contains("check the folder"), "{refusal}");
 }

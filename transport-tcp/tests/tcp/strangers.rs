@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{Lane, NodeId};
+use consensus_api::{Lane, NodeId, Transport};
 use quorate_transport_tcp::Options;
 use tokio::io::AsyncReadExt;
+use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use crate::journal::lines_with;
-use crate::member::{Member, frame, identity, options};
+use crate::member::{Member, frame, identity, nowhere, options};
 use crate::speaker::{HELLO, MESSAGE, PING, PONG, Speaker, Wire, hello};
 
 /// Two connected members. A caller then sends these bytes to the first, which disconnects it, with the reason in the log; and the second is
@@ -83,25 +84,30 @@ async fn a_message_before_the_hello() {
     is_hung_up_on(&rude.bytes(), "a frame of kind Message has no place here").await;
 }
 
+/// Two connected members. The first accepts node 3, which a test plays. The socket keeps the address of node 3 free.
+async fn pair_that_knows_node_3(options: Options) -> (Member, Member, TcpSocket) {
+    let ((a, b), (held, address)) = (Member::connected_pair(options).await, nowhere());
+    a.tcp.set_address(NodeId(3), &address.to_string());
+    (a, b, held)
+}
+
 /// Sends these bytes after a valid handshake, and is disconnected. Valid frames before them arrive, and nothing after them does.
 async fn peer_is_hung_up_on(bytes: &[u8], reason: &str) {
-    let (mut a, mut b) = Member::connected_pair(options()).await;
-    let rogue = identity(2);
+    let (mut a, mut b, _held) = pair_that_knows_node_3(options()).await;
+    let rogue = identity(3);
     let address: SocketAddr = a.tcp.local_addr();
     let told_before = lines_with(&["closed a connection", reason]);
     let mut peer = Speaker::greet(address, &rogue, 1).await;
     let after = Wire::message(3, b"after").bytes();
     peer.say(&[&Wire::message(1, b"before").bytes(), bytes, &after[..]].concat()).await;
     peer.is_hung_up().await;
-    assert_eq!(a.frame().await, (NodeId(2), frame(b"before")));
+    assert_eq!(a.frame().await, (NodeId(3), frame(b"before")));
     assert!(lines_with(&["closed a connection", reason]) > told_before, "the log does not say: {reason}");
-    // The member that is really node 2 is refused from now on, as the older of two; but it is still reached.
-    a.send(2, Lane::Data, &frame(b"hello"));
-    assert_eq!(b.frame().await, (NodeId(1), frame(b"hello")));
+    still_talk(&mut a, &mut b).await;
     // The caller may connect again, with valid frames.
     let mut peer = Speaker::greet(address, &rogue, 1).await;
     peer.say(&Wire::message(1, b"sorry").bytes()).await;
-    assert_eq!(a.frame().await, (NodeId(2), frame(b"sorry")));
+    assert_eq!(a.frame().await, (NodeId(3), frame(b"sorry")));
 }
 
 #[tokio::test]
@@ -154,38 +160,38 @@ async fn an_unknown_kind_that_matters() {
 
 #[tokio::test]
 async fn a_second_hello() {
-    let again = Wire { version: 1, sequence: 2, ..Wire::hello(&hello([1, 1], &identity(2), 1)) };
+    let again = Wire { version: 1, sequence: 2, ..Wire::hello(&hello([1, 1], &identity(3), 1)) };
     peer_is_hung_up_on(&again.bytes(), "a frame of kind Hello has no place here").await;
 }
 
 #[tokio::test]
 async fn an_unknown_kind_that_does_not_matter_is_skipped_and_pings_are_answered() {
-    let (mut a, _b) = Member::connected_pair(options()).await;
-    let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(2), 1).await;
+    let (mut a, _b, _held) = pair_that_knows_node_3(options()).await;
+    let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(3), 1).await;
     peer.say(&Wire { kind: 99, flags: 0, ..Wire::message(1, b"a new idea") }.bytes()).await;
     peer.say(&Wire { kind: PING, flags: 0, ..Wire::message(2, b"") }.bytes()).await;
     peer.say(&Wire { kind: MESSAGE, ..Wire::message(3, b"an old one") }.bytes()).await;
-    assert_eq!(a.frame().await, (NodeId(2), frame(b"an old one")));
+    assert_eq!(a.frame().await, (NodeId(3), frame(b"an old one")));
     let pong = peer.hear().await.unwrap();
     assert_eq!((pong.kind, pong.version, pong.sequence), (PONG, 1, 1));
 }
 
 #[tokio::test]
 async fn a_frame_of_another_group_is_skipped() {
-    let (mut a, _b) = Member::connected_pair(options()).await;
-    let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(2), 1).await;
+    let (mut a, _b, _held) = pair_that_knows_node_3(options()).await;
+    let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(3), 1).await;
     let mut other = Wire::message(1, b"for others").bytes();
     other[16] = 5;
     let checksum = crc32c::crc32c(&other[..28]);
     other[28..32].copy_from_slice(&checksum.to_le_bytes());
     peer.say(&other).await;
     peer.say(&Wire::message(2, b"for us").bytes()).await;
-    assert_eq!(a.frame().await, (NodeId(2), frame(b"for us")));
+    assert_eq!(a.frame().await, (NodeId(3), frame(b"for us")));
 }
 
 #[tokio::test]
 async fn silent_connections_keep_no_peer_out() {
-    let (mut a, mut b) = Member::connected_pair(Options {
+    let (mut a, mut b, _held) = pair_that_knows_node_3(Options {
         handshakes_max: 4,
         handshake_wait_max: Duration::from_secs(600), // not what ends them
         ..options()
@@ -195,7 +201,7 @@ async fn silent_connections_keep_no_peer_out() {
     for _ in 0..40 {
         crowd.push(Speaker::dial(a.tcp.local_addr()).await);
     }
-    let mut newcomer = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
+    let mut newcomer = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(3), 1)).await;
     assert_eq!(newcomer.hear().await.unwrap().kind, HELLO);
     for silent in &mut crowd[..36] {
         silent.is_hung_up().await;
