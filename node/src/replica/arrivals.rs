@@ -85,7 +85,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::GivenState(state) => self.members.given_state_received(from, state, cx),
             PeerMessage::DurableStates { of } if of != store => {
-                self.seen_state_received(from, of, attachment)
+                self.seen_state_received(from, of, attachment);
             }
             PeerMessage::Readmit { lost } => self.members.readmit(from, (lost, store), in_force, cx),
             _ if self.members.is_steady() && in_force.store(from) == Some(store) => {

@@ -85,10 +85,12 @@ fn a_refusal_has_these_bytes() {
 
 #[test]
 fn a_hello_survives_the_wire_and_what_is_appended_is_skipped() {
-    let mut bytes = hello().encode();
-    assert_eq!(Hello::decode(&bytes), Ok(hello()));
+    assert_eq!(Hello::decode(&hello().encode()), Ok(hello()));
+    let with_port = Hello { port: 7000, ..hello() };
+    let mut bytes = with_port.encode();
+    assert_eq!(bytes, [&hello().encode()[..], &[0x58, 0x1b]].concat());
     bytes.extend_from_slice(b"later");
-    assert_eq!(Hello::decode(&bytes), Ok(hello()));
+    assert_eq!(Hello::decode(&bytes), Ok(with_port));
     let bytes = hello().encode();
     for len in 0..bytes.len() {
         assert_eq!(Hello::decode(&bytes[..len]), Err(FrameError::Malformed { what: "hello" }));
