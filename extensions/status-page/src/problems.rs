@@ -124,3 +124,42 @@ fn sentence(text: &str) -> String {
     let end = if text.ends_with('.') { "" } else { "." };
     format!("{first}{}{end}", letters.as_str())
 }
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{EngineName, Generation, Index, Membership, PeerRefusal};
+
+    use super::*;
+
+    /// The remedies of node 3, whose leader is unreachable for this reason.
+    fn remedies(kind: PeerRefusalKind) -> Vec<String> {
+        let refusal = Some(PeerRefusal { kind, reason: "a reason".into() });
+        let (peer, reach) = (NodeId(1), Reach::Closed);
+        let status = Status {
+            node: NodeId(3),
+            engine: EngineName("raft"),
+            role: Role::Follower,
+            generation: Generation::ZERO,
+            leader: Some(peer),
+            last: Index::ZERO,
+            commit: Index::ZERO,
+            applied: Index::ZERO,
+            snapshot: Index::ZERO,
+            membership: Membership::of_voters([1, 2, 3].map(NodeId)).unwrap(),
+            peers: Vec::new(),
+            connections: vec![PeerConnection { peer, address: "a:1".into(), reach, calls: true, refusal }],
+            refused_stores: Vec::new(),
+            removed: None,
+            notes: Vec::new(),
+            stopped: None,
+        };
+        let problems = problems(&status, &Ok(Duration::ZERO), Some("quorate"));
+        problems.into_iter().flat_map(|problem| problem.remedies).map(|remedy| remedy.command).collect()
+    }
+
+    #[test]
+    fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
+        assert!(remedies(PeerRefusalKind::OutOfReach).contains(&"quorate remove 1".to_owned()));
+        assert!(remedies(PeerRefusalKind::SameNode).is_empty());
+    }
+}
