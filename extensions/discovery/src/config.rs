@@ -25,6 +25,10 @@ options! {
         replace_after: Option<Duration> = [None] in [10 s ..],
         /// A new data directory gets mode 0700, and the state file 0600. If `false`, the umask of the process alone limits their modes.
         owner_only: bool = [true] in [any],
+        /// Whether a member is followed to the new address that gossip reports. A machine that was started from an older disk image of a
+        /// member looks the same, and can cost acknowledged writes. If not set, the cluster waits until an operator sets the address. Use the
+        /// same value on each machine.
+        follow_moves: bool = [true] in [any],
         /// The secret that the members share. It encrypts what the machines send each other. Without it, any host that reaches the port can
         /// join the cluster, and send it wrong addresses.
         secret: Option<Secret> = [None] in [any],
