@@ -150,6 +150,7 @@
 //!   `ClientTls`.
 //! * `file` (default): logs and snapshots in files.
 //! * `client` (default): exactly-once clients, in this process and from others: `Client`, `ClientListener`.
+//! * `json`, `protobuf`: commands, responses and snapshots as JSON, or as `prost` messages.
 //! * `metrics`: counts and levels, for the facade of that name; `docs/monitoring.md` lists them.
 //! * `__engine`: set by every engine's feature; not for you.
 //! * `__mutations`: bugs that tests can switch on, to show that they would be found; not for you.
@@ -172,6 +173,12 @@ pub mod transport;
 // What the modules above show stays here under its first path, too.
 #[cfg(feature = "__engine")]
 pub use auto_engine::AutoEngine;
+#[cfg(feature = "json")]
+#[doc(inline)]
+pub use consensus_api::Json;
+#[cfg(feature = "protobuf")]
+#[doc(inline)]
+pub use consensus_api::Protobuf;
 #[doc(hidden)]
 pub use consensus_api::*;
 #[doc(inline)]

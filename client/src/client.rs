@@ -49,7 +49,9 @@ struct Shared {
     session: Mutex<Option<Arc<Session>>>,
 }
 
-const ANSWER_GONE: &str = "it was carried out, but its answer was too large to be remembered";
+const ANSWER_GONE: &str = "the command was applied, but its response is too large or cannot be encoded; make the response smaller, or \
+                           see the members' warning `a response cannot be encoded` for the type, the attribute and the remedy";
+const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response does not decode; build the client and the members with the same types";
 const SESSION_GONE: &str = "the session ended while the command was under way";
 
 impl<S: Queryable> Client<S> {
@@ -134,7 +136,7 @@ impl<S: Queryable> Client<S> {
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, answer) = self.shared.execute(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
-        S::Response::decode(answer).map_err(undecodable)
+        S::Response::decode(answer).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
     }
 
     /// Runs a linearizable query: the answer reflects all writes that were answered before.
@@ -151,7 +153,8 @@ impl<S: Queryable> Client<S> {
     /// As [`query`](Self::query).
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
         let answer = self.shared.query(level, encode(query)?).await?;
-        S::Answer::decode(answer).map_err(undecodable)
+        let reason = "its answer does not decode; client and members differ in their types";
+        S::Answer::decode(answer).map_err(|error| undecodable(&error, reason))
     }
 
     /// The read level at which a query on any member sees all writes of this client.
@@ -320,10 +323,9 @@ impl Shared {
     }
 }
 
-fn undecodable(error: consensus_api::PayloadError) -> Error {
-    // The command was applied, but client and members were built with different types.
+fn undecodable(error: &consensus_api::PayloadError, reason: &'static str) -> Error {
     tracing::warn!("an answer does not decode, so client and members differ in their types: {error}");
-    Error::OutcomeUnknown { reason: "its answer does not decode; client and members differ in their types" }
+    Error::OutcomeUnknown { reason }
 }
 
 impl<S> Clone for Client<S> {

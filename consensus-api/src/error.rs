@@ -135,7 +135,8 @@ pub enum Error {
         reason: String,
     },
     /// **It may have happened, or may still happen.** The node keeps running. Read before you retry, or make the command idempotent.
-    #[error("the outcome is unknown: {reason}; it may have happened")]
+    /// If [`was_applied`](Self::was_applied), the command did happen and only its response is lost.
+    #[error("{}", unknown_outcome(reason))]
     OutcomeUnknown {
         /// Why the outcome cannot be known.
         reason: &'static str,
@@ -163,6 +164,16 @@ pub enum Error {
 /// How the cause of an [`Error::Stopped`] begins when no member was reached.
 const UNREACHABLE: &str = "no member answers at ";
 
+/// How the reason of an [`Error::OutcomeUnknown`] begins when only the response is lost.
+const APPLIED: &str = "the command was applied, but ";
+
+fn unknown_outcome(reason: &str) -> String {
+    if reason.starts_with(APPLIED) {
+        return reason.to_owned();
+    }
+    format!("the outcome is unknown: {reason}; it may have happened")
+}
+
 fn why_no_leader(waited: Duration, removed: Option<Index>) -> String {
     match removed {
         Some(at) => format!("this node was removed from the cluster (as of entry {at})"),
@@ -174,6 +185,11 @@ impl Error {
     /// Whether the request may have been carried out.
     pub const fn may_have_happened(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. })
+    }
+
+    /// Whether the command was certainly applied, and only its response is lost. Do not repeat such a command.
+    pub fn was_applied(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown { reason } if reason.starts_with(APPLIED))
     }
 
     /// No member was reached at that address, so the request was not sent. For authors of clients.

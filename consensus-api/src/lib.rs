@@ -53,6 +53,7 @@
 mod address;
 mod catch_up;
 mod election_timers;
+mod encoding;
 mod engine;
 mod entry;
 mod error;
@@ -62,6 +63,8 @@ mod former;
 mod group_storage;
 mod handover;
 mod identity;
+#[cfg(feature = "json")]
+mod json;
 mod laws;
 mod log_storage;
 mod log_summary;
@@ -75,6 +78,8 @@ mod position;
 #[doc(hidden)]
 pub mod prefetch;
 mod prng;
+#[cfg(feature = "protobuf")]
+mod protobuf;
 mod queryable;
 pub mod quorum;
 mod read_queue;
@@ -111,6 +116,8 @@ pub use former::{Applied, Newcomers, Outline, Succession};
 pub use group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
 pub use handover::Handover;
 pub use identity::{ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
+#[cfg(feature = "json")]
+pub use json::Json;
 pub use laws::Laws;
 pub use log_storage::{LogReader, LogStorage, Recovered, Room};
 pub use log_summary::{LogSummary, Run};
@@ -125,9 +132,13 @@ pub use position::{ApplyContext, Generation, Index};
 #[doc(hidden)]
 pub use prng::Prng as Dice;
 pub use prng::Prng;
+#[cfg(feature = "protobuf")]
+pub use protobuf::Protobuf;
 pub use queryable::Queryable;
 pub use read_queue::{ReadQueue, ReadRound};
 pub use record::RecordError;
+#[doc(hidden)]
+pub use serde_snapshot::StateFormat;
 pub use serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use session::{SessionId, SessionOp};
 pub use simple_log::{Simple, SimpleLog, SimpleReader};

@@ -1,5 +1,6 @@
 //! [`Payload`]: the byte form of commands and answers. Any serde type is one; [`Raw`] is for users with their own encoding.
 
+use std::any::type_name;
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,12 +10,18 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::Form;
+use crate::encoding::fingerprint::fingerprint;
+use crate::encoding::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
+use crate::encoding::schema::Schema;
+use crate::encoding::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
 
 /// A value that travels through the log as bytes.
 ///
 /// Implemented for every type that serde can write and read back (in the `postcard` format), and for [`Raw`]. There is nothing to
-/// implement by hand: a type with its own encoding travels as [`Raw`].
+/// implement by hand: a type with its own encoding travels as [`Raw`]. The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
+///
+/// A value that would decode as another value is refused, for example with `skip_serializing_if` or after a skipped variant.
 ///
 /// The bytes may come from a client. So a recursive type must limit its nesting depth: a value nested deeper than the stack allows
 /// crashes every node that decodes it.
@@ -26,7 +33,7 @@ pub trait Payload: Sized + Send + 'static {
     /// Appends the value's bytes, at most 64 MiB: the capacity of an entry.
     ///
     /// # Errors
-    /// [`PayloadError`] when the value has no byte form, or takes more; the caller then discards what was appended.
+    /// [`PayloadError`] when the value has no byte form, would decode as another value, or takes more; the caller then discards what was appended.
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError>;
 
     /// Reads the value back from exactly these bytes.
@@ -55,6 +62,12 @@ pub trait Payload: Sized + Send + 'static {
         Ok(bytes)
     }
 
+    /// Encodes and decodes the value, and compares the result with the value wherever the encoding can. For conformance tests.
+    #[doc(hidden)]
+    fn round_trip(self) -> Result<Self, PayloadError> {
+        Self::decode(self.into_bytes()?)
+    }
+
     /// The grammar of the byte form, by which members check that they can read each other's commands; unknown by default.
     #[doc(hidden)]
     fn form() -> Form {
@@ -79,13 +92,13 @@ pub struct PayloadError(pub String);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
-        let end = out.len().saturating_add(BODY_BYTES_MAX);
-        postcard::serialize_with_flavor(self, Appender { out, end }).map_err(|error| {
-            PayloadError(match error {
-                postcard::Error::SerializeBufferFull => format!("it takes more than {BODY_BYTES_MAX} bytes"),
-                error => error.to_string(),
-            })
-        })
+        let start = out.len();
+        let appender = Appender { out, end: start.saturating_add(BODY_BYTES_MAX) };
+        match checker::write(self, (Schema::of::<Self>(Format::Postcard), Format::Postcard), appender) {
+            Ok(None) => Ok(()),
+            Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
+            Err(stop) => Err(stopped(type_name::<Self>(), stop)),
+        }
     }
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
@@ -96,9 +109,48 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         }
     }
 
+    fn round_trip(self) -> Result<Self, PayloadError> {
+        let mut bytes = BytesMut::new();
+        self.encode(&mut bytes)?;
+        decode_equal(
+            &self,
+            &bytes,
+            Mismatch { cause: Cause::Unverified, place: ("", ""), format: Format::Postcard },
+        )
+    }
+
     fn form() -> Form {
         Form::of::<Self>()
     }
+}
+
+/// Decodes the bytes of a value, and refuses them with this explanation unless the result equals the value.
+#[cold]
+fn decode_equal<T: Serialize + DeserializeOwned>(
+    value: &T,
+    bytes: &[u8],
+    mismatch: Mismatch,
+) -> Result<T, PayloadError> {
+    match postcard::take_from_bytes::<T>(bytes) {
+        Ok((decoded, []))
+            if fingerprint(&decoded, Format::Postcard) == fingerprint(value, Format::Postcard) =>
+        {
+            Ok(decoded)
+        }
+        _ => Err(PayloadError(refusal(type_name::<T>(), &mismatch))),
+    }
+}
+
+#[cold]
+fn stopped(name: &str, stop: Stop) -> PayloadError {
+    match *stop.0 {
+        Reason::Output => too_large(),
+        Reason::Refused(reason) => PayloadError(refusal(name, &reason)),
+    }
+}
+
+pub(crate) fn too_large() -> PayloadError {
+    PayloadError(format!("it takes more than {BODY_BYTES_MAX} bytes"))
 }
 
 /// Appends what postcard writes, up to a limit: an answer may be a thousand times as long as its command.

@@ -1,5 +1,7 @@
 //! [`SerdeSnapshot`]: the snapshot of a serde type, written and read in pieces.
 
+mod checked;
+
 use std::cell::{Cell, OnceCell};
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -9,6 +11,9 @@ use postcard::{Deserializer, Error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::checked::StateFormat;
+#[cfg(any(test, feature = "json"))]
+pub(crate) use self::checked::write_checked;
 use crate::{Failure, Snapshot};
 
 /// The snapshot of a state machine that is `Clone` and a serde type: a clone of it. See
@@ -18,9 +23,7 @@ pub struct SerdeSnapshot<S>(pub S);
 
 impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        let mut sink = Sink { out, failed: None };
-        let written = postcard::to_io(&self.0, &mut sink).map(drop);
-        sink.failed.map_or(written.map_err(io::Error::other), Err)
+        checked::write(self.0, out)
     }
 }
 
@@ -34,7 +37,11 @@ pub struct SerdeForm<S> {
 impl<S: Send + 'static> SerdeForm<S> {
     /// This state, to be written as a `T`.
     pub fn of<T: From<S> + Serialize + Send + 'static>(state: S) -> Self {
-        Self { state, write: |state, out| SerdeSnapshot(T::from(state)).write_to(out) }
+        Self::new(state, |state, out| SerdeSnapshot(T::from(state)).write_to(out))
+    }
+
+    pub(crate) fn new(state: S, write: fn(S, &mut dyn Write) -> io::Result<()>) -> Self {
+        Self { state, write }
     }
 }
 
@@ -47,31 +54,6 @@ impl<S: Send + 'static> Snapshot for SerdeForm<S> {
 impl<S: fmt::Debug> fmt::Debug for SerdeForm<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SerdeForm").field(&self.state).finish()
-    }
-}
-
-/// The writer of a snapshot.
-struct Sink<'a> {
-    out: &'a mut dyn Write,
-    /// The I/O error, which the encoder's error type cannot carry.
-    failed: Option<io::Error>,
-}
-
-impl Write for Sink<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_all(bytes).map(|()| bytes.len())
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.out.write_all(bytes).map_err(|error| {
-            let kind = error.kind();
-            self.failed = Some(error);
-            kind.into()
-        })
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
     }
 }
 
@@ -184,6 +166,10 @@ impl Drop for Lent {
 /// `snapshot_with_serde!(nonblocking)` also states that the state machine waits for nothing:
 /// [`may_block`](crate::StateMachine::may_block) is `false`. So it is faster.
 ///
+/// `snapshot_with_serde!(json)` writes JSON, and `snapshot_with_serde!(protobuf)` writes a state that is a `prost` message. Each needs the
+/// Cargo feature of that name, and may follow `nonblocking,`. In a list of formats they are `Json<T>` and `Protobuf<T>`: a cluster changes
+/// to JSON with `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
+///
 /// A state that has had other formats lists them, each with the version of the state machine since which it is written. The first is that
 /// of version 0, the last is `Self`. Each format converts from and to the state:
 ///
@@ -235,33 +221,35 @@ impl Drop for Lent {
 /// ```
 #[macro_export]
 macro_rules! snapshot_with_serde {
-    (nonblocking $(, $($since:literal => $form:ty),+)? $(,)?) => {
-        $crate::snapshot_with_serde!($($($since => $form),+)?);
+    (nonblocking $(, $($formats:tt)*)?) => {
+        $crate::snapshot_with_serde!($($($formats)*)?);
 
         fn may_block(&self) -> bool {
             false
         }
     };
-    ($($since:literal => $form:ty),+ $(,)?) => {
+    (json $(,)?) => {
+        $crate::snapshot_with_serde!(0 => $crate::Json<Self>);
+    };
+    (protobuf $(,)?) => {
+        $crate::snapshot_with_serde!(0 => $crate::Protobuf<Self>);
+    };
+    (0 => $first:ty $(, $since:literal => $form:ty)* $(,)?) => {
         type Snapshot = $crate::SerdeForm<Self>;
 
-        /// In the newest form.
+        /// In the newest format.
         fn snapshot(&self) -> Self::Snapshot {
-            $crate::SerdeForm::of::<Self>(::core::clone::Clone::clone(self))
+            <Self as $crate::StateMachine>::snapshot_at(self, u32::MAX)
         }
 
-        /// From the newest form.
+        /// From the newest format.
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {
-            *self = $crate::SerdeSnapshot::<Self>::read_from(from)?;
-            Ok(())
+            <Self as $crate::StateMachine>::restore_at(self, u32::MAX, from)
         }
 
         fn snapshot_at(&self, version: u32) -> Self::Snapshot {
-            let since = [$($since),+].into_iter().rfind(|since| *since <= version);
-            $(if since == Some($since) {
-                return $crate::SerdeForm::of::<$form>(::core::clone::Clone::clone(self));
-            })+
-            self.snapshot()
+            let snapshot = $crate::snapshot_with_serde!(@select snapshot, version, $first $(, $since => $form)*);
+            snapshot(::core::clone::Clone::clone(self))
         }
 
         fn restore_at(
@@ -269,30 +257,34 @@ macro_rules! snapshot_with_serde {
             version: u32,
             from: &mut dyn ::std::io::Read,
         ) -> ::core::result::Result<(), $crate::Failure> {
-            let since = [$($since),+].into_iter().rfind(|since| *since <= version);
-            $(if since == Some($since) {
-                *self = $crate::SerdeSnapshot::<$form>::read_from(from)?.into();
-                return Ok(());
-            })+
-            self.restore(from)
+            let read = $crate::snapshot_with_serde!(@select read, version, $first $(, $since => $form)*);
+            *self = read(from)?;
+            Ok(())
         }
 
         fn proofread(
             version: u32,
             from: &mut dyn ::std::io::Read,
         ) -> ::core::result::Result<(), $crate::Failure> {
-            let since = [$($since),+].into_iter().rfind(|since| *since <= version);
-            $(if since == Some($since) {
-                return $crate::SerdeSnapshot::<$form>::read_from(from).map(drop);
-            })+
-            $crate::SerdeSnapshot::<Self>::read_from(from).map(drop)
+            let read = $crate::snapshot_with_serde!(@select read, version, $first $(, $since => $form)*);
+            read(from).map(drop)
         }
+    };
+    (@select $function:ident, $version:ident, $first:ty $(, $since:literal => $form:ty)*) => {{
+        let functions = [
+            <$first as $crate::StateFormat<Self>>::$function
+            $(, <$form as $crate::StateFormat<Self>>::$function)*
+        ];
+        functions[[0 $(, $since)*].into_iter().rposition(|since: u32| since <= $version).unwrap_or(0)]
+    }};
+    ($($since:literal => $form:ty),+ $(,)?) => {
+        $crate::snapshot_with_serde!(0 => Self $(, $since => $form)+);
     };
     () => {
         type Snapshot = $crate::SerdeSnapshot<Self>;
 
         fn snapshot(&self) -> Self::Snapshot {
-            $crate::SerdeSnapshot(::core::clone::Clone::clone(self))
+            $crate::SerdeSnapshot::checked(::core::clone::Clone::clone(self))
         }
 
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {

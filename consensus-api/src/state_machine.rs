@@ -165,8 +165,9 @@ pub trait StateMachine: Send + 'static {
         self.restore(from)
     }
 
-    /// Restores a snapshot into an empty state machine to check that it is readable. In debug builds, and where the option is set, the node
-    /// does this for each new snapshot while the log still holds all entries. It discards a snapshot that fails, and logs why.
+    /// Restores a snapshot into an empty state machine to check that it is readable. The node does this for each new snapshot of up to
+    /// 8 MiB while the log still holds all entries; in debug builds and with `proofread_snapshots`, for any size. It discards a snapshot
+    /// that fails, and reports the cause in its status.
     ///
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it. With a `restore` of your own it is
     /// `Self::default().restore_at(version, from)`, or another way to make an empty state machine. By default it checks nothing.

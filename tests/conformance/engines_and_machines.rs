@@ -73,3 +73,27 @@ fn a_broken_promise_of_the_state_machine_is_named() {
         assert!(told.starts_with(&format!("StateMachine promise {promise}")), "{told}");
     }
 }
+
+/// The elements have the same type, so only a comparison shows that they are swapped.
+#[derive(Serialize, Deserialize)]
+struct Swapped(#[serde(skip_serializing)] u8, #[serde(skip_deserializing)] u8);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct First;
+
+impl StateMachine for First {
+    type Command = Swapped;
+    type Response = u8;
+
+    fn apply(&mut self, _: ApplyContext, command: Swapped) -> u8 {
+        command.0
+    }
+
+    snapshot_with_serde!();
+}
+
+#[test]
+fn command_that_changes_in_its_encoding_is_reported() {
+    let broken = conformance::state_machine::all(|| First, || vec![Swapped(0, 5)]).unwrap_err().to_string();
+    assert!(broken.contains("command 0 is refused") && broken.contains("::Swapped`"), "{broken}");
+}

@@ -111,9 +111,9 @@ enum Ambiguous {
 #[test]
 fn what_cannot_be_read_back_is_refused_before_it_is_proposed() {
     for value in [Ambiguous::Number(5), Ambiguous::Text("five".to_owned())] {
-        assert!(value.encode(&mut BytesMut::new()).is_ok());
+        assert!(value.encode(&mut BytesMut::new()).is_err());
         let refused = value.into_bytes().expect_err("nobody could apply it").to_string();
-        assert!(refused.starts_with("the command does not decode again: "), "{refused}");
+        assert!(refused.contains("::Ambiguous`") && refused.contains("`untagged`"), "{refused}");
     }
     let bytes = Command::Nothing.into_bytes().expect("nothing is left of those before");
     assert_eq!(bytes, encoded(&Command::Nothing));

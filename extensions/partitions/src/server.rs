@@ -145,6 +145,7 @@ impl<S: Partition> Server<S> {
 }
 
 fn encoded(answer: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
-    let unsendable = |error| Error::unanswerable(is_command, format!("the answer has no byte form: {error}"));
+    let what = if is_command { "the command was applied, but its response" } else { "the answer" };
+    let unsendable = |error| Error::unanswerable(is_command, format!("{what} cannot be encoded: {error}"));
     behind(&[], answer).map_err(unsendable)
 }

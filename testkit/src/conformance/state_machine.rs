@@ -40,6 +40,9 @@ fn apply<S: StateMachine>(
     place: usize,
     command: S::Command,
 ) -> Result<Bytes, Broken> {
+    let command = command
+        .round_trip()
+        .map_err(|error| Broken::new(promise, format!("command {place} is refused: {error}")))?;
     let applied = catch_unwind(AssertUnwindSafe(|| machine.try_apply(position(place), command)));
     let answer = match applied {
         Ok(Ok(answer)) => answer,
@@ -47,9 +50,9 @@ fn apply<S: StateMachine>(
         Err(_) => return Err(Broken::new(promise, format!("command {place} made it panic"))),
     };
     let mut bytes = BytesMut::new();
-    let encoded = answer.encode(&mut bytes);
+    let encoded = answer.encode(&mut bytes).and_then(|()| answer.round_trip().map(drop));
     encoded.map_err(|error| {
-        Broken::new(promise, format!("the answer to command {place} has no byte form: {}", error.0))
+        Broken::new(promise, format!("the answer to command {place} cannot be read back: {}", error.0))
     })?;
     Ok(bytes.freeze())
 }
@@ -91,9 +94,7 @@ pub fn total<S: StateMachine>(
 ) -> Result<(), Broken> {
     let mut machine = make();
     for (place, command) in commands().into_iter().enumerate() {
-        let answer = apply(TOTAL, &mut machine, place, command)?;
-        let read = S::Response::decode(answer);
-        require(read.is_ok(), TOTAL, || format!("the answer to command {place} cannot be read back"))?;
+        apply(TOTAL, &mut machine, place, command)?;
     }
     Ok(())
 }

@@ -1,0 +1,367 @@
+//! [`Checker`]: wraps postcard's serializer, and compares each call with the type's schema. It changes no byte.
+
+use std::fmt::Display;
+
+use postcard::ser_flavors::Flavor;
+use serde::{Serialize, Serializer};
+
+use super::Format;
+use super::compound::{Elements, Fields, Tuple};
+use super::mismatch::{Cause, Mismatch, Stop};
+use super::schema::{JSON_VALUE, Member, Node, Scalar, Schema};
+
+/// Writes a value in the postcard format. Returns the most significant mismatch, if there is any: the caller must then decode the value
+/// and compare it. For JSON the caller discards the bytes.
+///
+/// # Errors
+/// The output is full, or the value certainly does not decode.
+#[inline]
+pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
+    value: &T,
+    (schema, format): (&'static Schema, Format),
+    output: F,
+) -> Result<Option<Mismatch>, Stop> {
+    let out = postcard::Serializer { output };
+    let mut checker = Checker { out, schema, format, place: ("", ""), mismatch: None };
+    value.serialize(Position { checker: &mut checker, node: schema.root(), nesting: Nesting::default() })?;
+    Ok(checker.mismatch)
+}
+
+/// The state of the check of one value.
+pub(super) struct Checker<F: Flavor> {
+    out: postcard::Serializer<F>,
+    pub(super) schema: &'static Schema,
+    pub(super) format: Format,
+    /// The type and member that were entered last.
+    pub(super) place: (&'static str, &'static str),
+    mismatch: Option<Mismatch>,
+}
+
+impl<F: Flavor> Checker<F> {
+    /// Records a mismatch. The value may still decode correctly.
+    #[cold]
+    pub(super) fn suspect(&mut self, cause: Cause) {
+        if self.mismatch.is_none_or(|known| known.cause < cause) {
+            self.mismatch = Some(Mismatch { cause, place: self.place, format: self.format });
+        }
+    }
+
+    #[cold]
+    pub(super) fn refuse(&self, cause: Cause) -> Stop {
+        Stop::refused(Mismatch { cause, place: self.place, format: self.format })
+    }
+
+    /// Handles a call that does not match its node.
+    #[cold]
+    fn unexpected(&mut self, node: &Node) -> Result<(), Stop> {
+        match node {
+            Node::Unchecked => {}
+            Node::Unknown => self.suspect(Cause::Unverified),
+            Node::Any(_) if self.format == Format::Json => self.suspect(Cause::Ambiguous),
+            Node::Any(JSON_VALUE) => return Err(self.refuse(Cause::SelfDescribing(JSON_VALUE))),
+            // Not certain: with `tag` and `content`, postcard decodes a newtype variant without `deserialize_any`.
+            Node::Any(name) => self.suspect(Cause::SelfDescribing(name)),
+            _ => self.suspect(Cause::OtherType),
+        }
+        Ok(())
+    }
+
+    /// Handles a variant that another index decodes, or none. JSON selects variants by name.
+    #[cold]
+    fn misplaced(&mut self, variants: &'static [Member], name: &'static str) -> &'static Node {
+        match variants.iter().find(|variant| variant.names.contains(&name)) {
+            Some(variant) if self.format == Format::Json => return self.schema.node(variant.node),
+            Some(_) => self.suspect(Cause::VariantIndex),
+            None => self.suspect(Cause::VariantName),
+        }
+        &Node::Unchecked
+    }
+}
+
+/// What encloses a value, as far as JSON depends on it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Nesting {
+    depth: u8,
+    is_in_some: bool,
+}
+
+/// `serde_json` decodes at most this many nested arrays and objects.
+const JSON_DEPTH_MAX: u8 = 127;
+/// `serde_json::Value` gives keys with this prefix a special meaning.
+const JSON_RESERVED: &str = "$serde_json::private";
+
+/// The serializer for one value, with the node that will decode it.
+pub(super) struct Position<'a, F: Flavor> {
+    pub(super) checker: &'a mut Checker<F>,
+    pub(super) node: &'static Node,
+    pub(super) nesting: Nesting,
+}
+
+impl<'a, F: Flavor> Position<'a, F> {
+    /// The serializer for a part of this value.
+    #[inline]
+    pub(super) fn part(&mut self, node: &'static Node) -> Position<'_, F> {
+        Position { checker: self.checker, node, nesting: self.nesting }
+    }
+
+    #[inline]
+    fn is_json(&self) -> bool {
+        self.checker.format == Format::Json
+    }
+
+    #[inline]
+    fn expect(&mut self, scalar: Scalar) -> Result<(), Stop> {
+        match self.node {
+            Node::Scalar(read) if *read == scalar => Ok(()),
+            node => self.checker.unexpected(node),
+        }
+    }
+
+    #[inline]
+    fn float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), Stop> {
+        if !is_finite && self.is_json() {
+            Err(self.checker.refuse(Cause::NotFinite))
+        } else {
+            self.expect(scalar)
+        }
+    }
+
+    /// The value is `null` in JSON.
+    #[inline]
+    fn null(&mut self) {
+        if self.nesting.is_in_some && self.is_json() {
+            self.checker.suspect(Cause::SomeNull);
+        }
+    }
+
+    /// The value is an array or an object in JSON.
+    #[inline]
+    fn descend(&mut self) {
+        if self.is_json() {
+            self.nesting = Nesting { depth: self.nesting.depth.saturating_add(1), is_in_some: false };
+            if self.nesting.depth > JSON_DEPTH_MAX {
+                self.checker.suspect(Cause::Depth);
+            }
+        }
+    }
+
+    /// Writes a variant's index, and returns the position of its content.
+    #[inline]
+    fn variant(mut self, owner: &'static str, index: u32, name: &'static str) -> Result<Self, Stop> {
+        self.checker.place = (owner, name);
+        self.descend();
+        self.node = match self.node {
+            Node::Enum(variants) => match variants.get(index as usize) {
+                Some(variant) if variant.names.contains(&name) => self.checker.schema.node(variant.node),
+                _ => self.checker.misplaced(variants, name),
+            },
+            node => self.checker.unexpected(node).map(|()| &Node::Unchecked)?,
+        };
+        self.checker.out.serialize_unit_variant(owner, index, name)?;
+        Ok(self)
+    }
+
+    /// Writes the length of a sequence or map.
+    #[inline]
+    fn elements(mut self, len: Option<usize>, nodes: Option<[usize; 2]>) -> Result<Elements<'a, F>, Stop> {
+        self.descend();
+        match len {
+            Some(_) => _ = self.checker.out.serialize_seq(len)?,
+            None if self.is_json() => self.checker.suspect(Cause::Ambiguous),
+            None => return Err(self.checker.refuse(Cause::UnknownLength)),
+        }
+        let [element, value] = match nodes {
+            Some(nodes) => nodes.map(|node| self.checker.schema.node(node)),
+            None => self.checker.unexpected(self.node).map(|()| [&Node::Unchecked; 2])?,
+        };
+        Ok(Elements { of: self, element, value, left: len.unwrap_or_default() })
+    }
+}
+
+macro_rules! scalars {
+    ($($serialize:ident $type:ty, $scalar:ident;)+) => {
+        $(#[inline]
+        fn $serialize(mut self, value: $type) -> Result<(), Stop> {
+            self.expect(Scalar::$scalar)?;
+            Ok(self.checker.out.$serialize(value)?)
+        })+
+    };
+}
+
+impl<'a, F: Flavor> Serializer for Position<'a, F> {
+    type Ok = ();
+    type Error = Stop;
+    type SerializeSeq = Elements<'a, F>;
+    type SerializeMap = Elements<'a, F>;
+    type SerializeTuple = Tuple<'a, F>;
+    type SerializeTupleStruct = Tuple<'a, F>;
+    type SerializeTupleVariant = Tuple<'a, F>;
+    type SerializeStruct = Fields<'a, F>;
+    type SerializeStructVariant = Fields<'a, F>;
+
+    scalars! {
+        serialize_bool bool, Bool;
+        serialize_i8 i8, I8;
+        serialize_i16 i16, I16;
+        serialize_i32 i32, I32;
+        serialize_i64 i64, I64;
+        serialize_i128 i128, I128;
+        serialize_u8 u8, U8;
+        serialize_u16 u16, U16;
+        serialize_u32 u32, U32;
+        serialize_u64 u64, U64;
+        serialize_u128 u128, U128;
+        serialize_char char, Char;
+        serialize_bytes &[u8], Bytes;
+    }
+
+    #[inline]
+    fn serialize_f32(mut self, value: f32) -> Result<(), Stop> {
+        self.float(Scalar::F32, value.is_finite())?;
+        Ok(self.checker.out.serialize_f32(value)?)
+    }
+
+    #[inline]
+    fn serialize_f64(mut self, value: f64) -> Result<(), Stop> {
+        self.float(Scalar::F64, value.is_finite())?;
+        Ok(self.checker.out.serialize_f64(value)?)
+    }
+
+    #[inline]
+    fn serialize_str(mut self, value: &str) -> Result<(), Stop> {
+        if self.is_json() && value.starts_with(JSON_RESERVED) {
+            self.checker.suspect(Cause::Ambiguous);
+        }
+        self.expect(Scalar::String)?;
+        Ok(self.checker.out.serialize_str(value)?)
+    }
+
+    fn collect_str<T: Display + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
+        self.expect(Scalar::String)?;
+        Ok(self.checker.out.collect_str(value)?)
+    }
+
+    #[inline]
+    fn serialize_none(mut self) -> Result<(), Stop> {
+        self.null();
+        if !matches!(self.node, Node::Option(_)) {
+            self.checker.unexpected(self.node)?;
+        }
+        Ok(self.checker.out.serialize_none()?)
+    }
+
+    #[inline]
+    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
+        self.node = match self.node {
+            Node::Option(content) => self.checker.schema.node(*content),
+            node => self.checker.unexpected(node).map(|()| &Node::Unchecked)?,
+        };
+        self.nesting.is_in_some = true;
+        self.checker.out.serialize_some(&())?;
+        value.serialize(self)
+    }
+
+    #[inline]
+    fn serialize_unit(mut self) -> Result<(), Stop> {
+        self.null();
+        self.expect(Scalar::Unit)
+    }
+
+    #[inline]
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Stop> {
+        self.serialize_unit()
+    }
+
+    #[inline]
+    fn serialize_unit_variant(self, owner: &'static str, index: u32, name: &'static str) -> Result<(), Stop> {
+        self.variant(owner, index, name)?.expect(Scalar::Unit)
+    }
+
+    #[inline]
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Stop> {
+        value.serialize(self)
+    }
+
+    #[inline]
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        owner: &'static str,
+        index: u32,
+        name: &'static str,
+        value: &T,
+    ) -> Result<(), Stop> {
+        value.serialize(self.variant(owner, index, name)?)
+    }
+
+    #[inline]
+    fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
+        let nodes = if let Node::Sequence(element) = self.node { Some([*element; 2]) } else { None };
+        self.elements(len, nodes)
+    }
+
+    #[inline]
+    fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
+        let nodes = if let Node::Map(key, value) = self.node { Some([*key, *value]) } else { None };
+        self.elements(len, nodes)
+    }
+
+    #[inline]
+    fn serialize_tuple(mut self, len: usize) -> Result<Tuple<'a, F>, Stop> {
+        self.descend();
+        let left: &[_] = match self.node {
+            Node::Tuple(elements) if elements.len() == len => elements,
+            Node::Tuple(_) => {
+                self.checker.suspect(Cause::Elements);
+                &[]
+            }
+            node => self.checker.unexpected(node).map(|()| &[])?,
+        };
+        Ok(Tuple { of: self, left })
+    }
+
+    #[inline]
+    fn serialize_tuple_struct(self, owner: &'static str, len: usize) -> Result<Tuple<'a, F>, Stop> {
+        self.checker.place = (owner, "");
+        self.serialize_tuple(len)
+    }
+
+    #[inline]
+    fn serialize_tuple_variant(
+        self,
+        owner: &'static str,
+        index: u32,
+        name: &'static str,
+        len: usize,
+    ) -> Result<Tuple<'a, F>, Stop> {
+        self.variant(owner, index, name)?.serialize_tuple(len)
+    }
+
+    #[inline]
+    fn serialize_struct(mut self, owner: &'static str, _: usize) -> Result<Fields<'a, F>, Stop> {
+        self.descend();
+        let left = match self.node {
+            Node::Struct(fields) => Some(fields.as_slice()),
+            node => {
+                self.checker.place = (owner, "");
+                self.checker.unexpected(node).map(|()| None)?
+            }
+        };
+        Ok(Fields { of: self, owner, left })
+    }
+
+    #[inline]
+    fn serialize_struct_variant(
+        self,
+        owner: &'static str,
+        index: u32,
+        name: &'static str,
+        len: usize,
+    ) -> Result<Fields<'a, F>, Stop> {
+        self.variant(owner, index, name)?.serialize_struct(name, len)
+    }
+
+    #[inline]
+    fn is_human_readable(&self) -> bool {
+        self.is_json()
+    }
+}

@@ -1,0 +1,166 @@
+//! The checker's serializers for values with parts. Postcard writes nothing between or after the parts.
+
+use postcard::ser_flavors::Flavor;
+use serde::{Serialize, ser};
+
+use super::Format;
+use super::checker::Position;
+use super::mismatch::{Cause, Stop};
+use super::schema::{Member, Node, NodeIndex, Scalar};
+
+/// A sequence or a map.
+pub(super) struct Elements<'a, F: Flavor> {
+    pub(super) of: Position<'a, F>,
+    /// The node of an element or key.
+    pub(super) element: &'static Node,
+    pub(super) value: &'static Node,
+    /// The declared length minus the elements so far.
+    pub(super) left: usize,
+}
+
+impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
+    type Ok = ();
+    type Error = Stop;
+
+    #[inline]
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+        self.left = self.left.wrapping_sub(1);
+        element.serialize(self.of.part(self.element))
+    }
+
+    #[inline]
+    fn end(self) -> Result<(), Stop> {
+        if self.left != 0 {
+            self.of.checker.suspect(Cause::OtherType);
+        }
+        Ok(())
+    }
+}
+
+impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
+    type Ok = ();
+    type Error = Stop;
+
+    #[inline]
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
+        ser::SerializeSeq::serialize_element(self, key)
+    }
+
+    #[inline]
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
+        value.serialize(self.of.part(self.value))
+    }
+
+    #[inline]
+    fn end(self) -> Result<(), Stop> {
+        ser::SerializeSeq::end(self)
+    }
+}
+
+/// A tuple, tuple struct or tuple variant.
+pub(super) struct Tuple<'a, F: Flavor> {
+    pub(super) of: Position<'a, F>,
+    /// The nodes of the remaining elements.
+    pub(super) left: &'static [NodeIndex],
+}
+
+macro_rules! tuples {
+    ($($trait:ident $method:ident,)+) => {
+        $(impl<F: Flavor> ser::$trait for Tuple<'_, F> {
+            type Ok = ();
+            type Error = Stop;
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+                let schema = self.of.checker.schema;
+                let node = self.left.split_off_first().map_or(&Node::Unchecked, |node| schema.node(*node));
+                element.serialize(self.of.part(node))
+            }
+
+            #[inline]
+            fn end(self) -> Result<(), Stop> {
+                Ok(())
+            }
+        })+
+    };
+}
+
+tuples! {
+    SerializeTuple serialize_element,
+    SerializeTupleStruct serialize_field,
+    SerializeTupleVariant serialize_field,
+}
+
+/// A struct or struct variant.
+pub(super) struct Fields<'a, F: Flavor> {
+    pub(super) of: Position<'a, F>,
+    pub(super) owner: &'static str,
+    /// The fields that are still to be read; `None` if the fields are not compared.
+    pub(super) left: Option<&'static [Member]>,
+}
+
+impl<F: Flavor> Fields<'_, F> {
+    /// The node that decodes the next field.
+    #[inline]
+    fn next(&mut self, name: &'static str) -> &'static Node {
+        self.of.checker.place = (self.owner, name);
+        let Some(left) = &mut self.left else { return &Node::Unchecked };
+        match left.split_off_first() {
+            Some(field) if field.names.contains(&name) => return self.of.checker.schema.node(field.node),
+            Some(_) => self.of.checker.suspect(Cause::FieldName),
+            None => self.of.checker.suspect(Cause::Fields),
+        }
+        &Node::Unchecked
+    }
+
+    /// In postcard, an omitted field is harmless only if no bytes are read for it.
+    #[cold]
+    fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
+        let checker = &mut *self.of.checker;
+        checker.place = (self.owner, name);
+        let field = self.left.and_then(|left| left.iter().find(|field| field.names.contains(&name)));
+        let is_read = match field {
+            Some(field) => !matches!(checker.schema.node(field.node), Node::Scalar(Scalar::Unit)),
+            None => checker.schema.nodes.is_empty(),
+        };
+        if is_read && checker.format == Format::Postcard {
+            return Err(checker.refuse(Cause::Omitted));
+        }
+        checker.suspect(Cause::Omitted);
+        self.left = None;
+        Ok(())
+    }
+}
+
+macro_rules! structs {
+    ($($trait:ident,)+) => {
+        $(impl<F: Flavor> ser::$trait for Fields<'_, F> {
+            type Ok = ();
+            type Error = Stop;
+
+            #[inline]
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Stop> {
+                let node = self.next(name);
+                value.serialize(self.of.part(node))
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<(), Stop> {
+                self.omit(name)
+            }
+
+            #[inline]
+            fn end(self) -> Result<(), Stop> {
+                if let Some([_, ..]) = self.left {
+                    self.of.checker.place = (self.owner, "");
+                    self.of.checker.suspect(Cause::Fields);
+                }
+                Ok(())
+            }
+        })+
+    };
+}
+
+structs! {
+    SerializeStruct,
+    SerializeStructVariant,
+}

@@ -1,0 +1,162 @@
+//! [`Mismatch`]: why a value may not decode as it was encoded, with the attribute and the remedy.
+
+use std::fmt;
+
+use super::Format;
+
+/// A difference between what `Serialize` writes and what `Deserialize` asks for. A later variant is the likelier cause of a failure.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Cause {
+    Unverified,
+    OtherType,
+    FieldName,
+    VariantName,
+    Ambiguous,
+    Omitted,
+    Elements,
+    Fields,
+    VariantIndex,
+    SomeNull,
+    Depth,
+    NotFinite,
+    UnknownLength,
+    SelfDescribing(&'static str),
+}
+
+/// A cause, and the last struct field or enum variant before it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mismatch {
+    pub(crate) cause: Cause,
+    pub(crate) place: (&'static str, &'static str),
+    pub(crate) format: Format,
+}
+
+const USE_JSON: &str = "or encode the type as JSON (feature `json`: `Json<T>`, `snapshot_with_serde!(json)`)";
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.place {
+            ("", _) => {}
+            (owner, "") => write!(f, "in `{owner}`, ")?,
+            (owner, member) => write!(f, "at `{owner}::{member}`, ")?,
+        }
+        let text = match self.cause {
+            Cause::Unverified | Cause::OtherType => {
+                "`Serialize` and `Deserialize` disagree; make `with`, `serialize_with`, `deserialize_with`, `from`, `into` and \
+                 hand-written implementations symmetric"
+            }
+            Cause::FieldName | Cause::Fields => {
+                "other fields are written than read; replace `skip_serializing` and `skip_deserializing` with `skip`, give `rename` \
+                 one name for both directions, and remove `tag` from a struct"
+            }
+            Cause::VariantName => {
+                "the variant is written but not read; remove `skip_deserializing` or a one-sided `rename`"
+            }
+            Cause::Ambiguous => {
+                "the JSON does not identify the value; make the variants of an `untagged` enum and the keys of `flatten` distinct, \
+                 and use no integer map keys or 128-bit integers within `untagged`, `tag` or `flatten`"
+            }
+            Cause::Omitted if self.format == Format::Json => {
+                "`skip_serializing_if` omits the field; give the field a `default` that equals the omitted value"
+            }
+            Cause::Omitted => {
+                return write!(
+                    f,
+                    "`skip_serializing_if` omits the field, which postcard cannot represent; remove the attribute, {USE_JSON}"
+                );
+            }
+            Cause::Elements => {
+                "the number of written elements differs from the number that is read; remove `skip_serializing_if`, \
+                 `skip_serializing` and `skip_deserializing` from tuple fields"
+            }
+            Cause::VariantIndex => {
+                "an earlier variant has `skip` or `skip_deserializing`, so this variant's index decodes as another variant; move \
+                 skipped variants to the end of the enum"
+            }
+            Cause::SomeNull => {
+                "JSON writes `Some(None)`, `Some(())` and `Some(Null)` like `None`; use an enum for the cases"
+            }
+            Cause::Depth => {
+                "the value is nested too deeply: JSON decodes at most 127 levels; use a flatter type"
+            }
+            Cause::NotFinite => {
+                "JSON cannot represent NaN or infinity; store the float's bits, or use the default encoding"
+            }
+            Cause::UnknownLength => {
+                return write!(
+                    f,
+                    "a map or sequence has no length, as with `flatten`, which postcard cannot represent; remove the attribute, \
+                     {USE_JSON}"
+                );
+            }
+            Cause::SelfDescribing(name) => {
+                // The buffers of serde's derived code mean nothing to a user.
+                let is_internal = name.contains("private::") || name.contains("::__");
+                let subject = if is_internal { "the type".to_owned() } else { format!("`{name}`") };
+                return write!(
+                    f,
+                    "{subject} needs a self-describing format, as `untagged`, `tag`, `content`, `flatten` and `serde_json::Value` \
+                     do, and postcard is not self-describing; use a plain enum or struct, {USE_JSON}"
+                );
+            }
+        };
+        f.write_str(text)
+    }
+}
+
+/// Why encoding stopped. Boxed, because every call of the serializer returns a result with it.
+#[derive(Debug)]
+pub(crate) struct Stop(pub(crate) Box<Reason>);
+
+#[derive(Debug)]
+pub(crate) enum Reason {
+    /// The output accepts no more bytes.
+    Output,
+    Refused(String),
+}
+
+impl Stop {
+    #[cold]
+    pub(crate) fn refused(reason: impl fmt::Display) -> Self {
+        Self(Box::new(Reason::Refused(reason.to_string())))
+    }
+}
+
+impl From<postcard::Error> for Stop {
+    #[cold]
+    fn from(error: postcard::Error) -> Self {
+        match error {
+            postcard::Error::SerializeBufferFull => Self(Box::new(Reason::Output)),
+            error => Self::refused(error),
+        }
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.0 {
+            Reason::Output => f.write_str("the output accepts no more bytes"),
+            Reason::Refused(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl std::error::Error for Stop {}
+
+impl serde::ser::Error for Stop {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        let mut message = message.to_string();
+        if message.starts_with("the enum variant ") && message.ends_with(" cannot be serialized") {
+            message.push_str(
+                ", because it has `skip` or `skip_serializing`; remove the attribute, or use another variant",
+            );
+        }
+        Self::refused(message)
+    }
+}
+
+/// The message for a value of the named type that is refused.
+#[cold]
+pub(crate) fn refusal(name: &str, reason: &dyn fmt::Display) -> String {
+    format!("a value of `{name}` would not decode as it was encoded: {reason}")
+}

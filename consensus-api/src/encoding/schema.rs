@@ -1,0 +1,216 @@
+//! [`Schema`]: what a type's `Deserialize` implementation asks for, with the names of fields and variants.
+
+use std::any::TypeId;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use serde::de::DeserializeOwned;
+
+use super::Format;
+use super::probe::{self, Observation, Request, Step};
+
+/// The position of a node in its schema.
+pub(crate) type NodeIndex = usize;
+
+/// Every schema has [`Node::Unknown`] at this index.
+const UNKNOWN: NodeIndex = 0;
+/// Parts of a type beyond these limits are unknown.
+const NODES_MAX: usize = 20_000;
+const DEPTH_MAX: usize = 96;
+const TUPLE_ELEMENTS_MAX: usize = 64;
+
+/// The type name of `serde_json::Value`, which decodes any JSON and nothing in postcard.
+pub(super) const JSON_VALUE: &str = "serde_json::value::Value";
+
+/// A value without parts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scalar {
+    Bool,
+    I8,
+    I16,
+    I32,
+    I64,
+    I128,
+    U8,
+    U16,
+    U32,
+    U64,
+    U128,
+    F32,
+    F64,
+    Char,
+    String,
+    Bytes,
+    Unit,
+}
+
+/// What is decoded at one position of a type.
+#[derive(Debug)]
+pub(crate) enum Node {
+    /// The probe did not reach this position.
+    Unknown,
+    /// Nothing is compared from here on.
+    Unchecked,
+    /// The named type calls `deserialize_any`, which needs a self-describing format.
+    Any(&'static str),
+    Scalar(Scalar),
+    Option(NodeIndex),
+    Sequence(NodeIndex),
+    Map(NodeIndex, NodeIndex),
+    Tuple(Vec<NodeIndex>),
+    Struct(Vec<Member>),
+    Enum(Vec<Member>),
+}
+
+/// A field or a variant.
+#[derive(Debug)]
+pub(crate) struct Member {
+    /// The name and its aliases.
+    pub(crate) names: Vec<&'static str>,
+    pub(crate) node: NodeIndex,
+}
+
+/// The nodes of a type. They form a graph, because a type may contain itself.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    pub(crate) nodes: Vec<Node>,
+    root: NodeIndex,
+}
+
+/// For a type whose `Deserialize` implementation is not available.
+pub(crate) static UNCHECKED: Schema = Schema { nodes: Vec::new(), root: UNKNOWN };
+
+type Key = (TypeId, Format);
+
+/// One schema per type, kept until the process ends.
+static SCHEMAS: Mutex<BTreeMap<Key, &'static Schema>> = Mutex::new(BTreeMap::new());
+
+thread_local! {
+    /// The schemas that this thread has used, so that encoding takes no lock.
+    static USED: RefCell<Vec<(Key, &'static Schema)>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Schema {
+    /// The schema of `T`. The first call for a type records it.
+    #[inline]
+    pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
+        let key = (TypeId::of::<T>(), format);
+        let used = USED.try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
+        used.ok().flatten().unwrap_or_else(|| Self::shared(key, probe::observe::<T>))
+    }
+
+    #[cold]
+    fn shared(key: Key, observe: Observe) -> &'static Self {
+        let lock = || SCHEMAS.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock().get(&key).copied();
+        let schema = known.unwrap_or_else(|| {
+            // Without the lock, because the user's code runs here and may encode a value itself.
+            let (nodes, path, seen) = (vec![Node::Unknown], Vec::new(), BTreeMap::new());
+            let mut builder = Builder { observe, format: key.1, nodes, path, seen };
+            let root = builder.node();
+            *lock().entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
+        });
+        // The cache is gone while the thread ends.
+        let _ = USED.try_with(|used| used.borrow_mut().push((key, schema)));
+        schema
+    }
+
+    pub(crate) fn root(&'static self) -> &'static Node {
+        self.node(self.root)
+    }
+
+    #[inline]
+    pub(crate) fn node(&'static self, index: NodeIndex) -> &'static Node {
+        self.nodes.get(index).unwrap_or(&Node::Unchecked)
+    }
+}
+
+type Observe = fn(Format, &[Step]) -> Observation;
+
+/// Probes each position of a type, depth first.
+struct Builder {
+    observe: Observe,
+    format: Format,
+    nodes: Vec<Node>,
+    path: Vec<Step>,
+    /// The nodes by the type name of their visitor, so that a recursive type has an end.
+    seen: BTreeMap<&'static str, (Request, NodeIndex)>,
+}
+
+impl Builder {
+    /// Adds the node at the current path.
+    fn node(&mut self) -> NodeIndex {
+        if self.nodes.len() >= NODES_MAX || self.path.len() > DEPTH_MAX {
+            return UNKNOWN;
+        }
+        let Observation { request, visitor, .. } = (self.observe)(self.format, &self.path);
+        let Some(request) = request else { return UNKNOWN };
+        let index = self.nodes.len();
+        if let Some(visitor) = visitor {
+            match *self.seen.entry(visitor).or_insert((request, index)) {
+                (earlier, known) if earlier == request && known != index => return known,
+                _ => {}
+            }
+        }
+        self.nodes.push(Node::Unknown);
+        self.nodes[index] = match request {
+            Request::Any(JSON_VALUE) if self.format == Format::Json => Node::Unchecked,
+            Request::Any(name) => Node::Any(name),
+            Request::Scalar(scalar) => Node::Scalar(scalar),
+            Request::Option => Node::Option(self.child(Step::Some)),
+            Request::Sequence => Node::Sequence(self.child(Step::Element(0))),
+            Request::Map => Node::Map(self.child(Step::Key), self.child(Step::Value)),
+            Request::Tuple(len) if len > TUPLE_ELEMENTS_MAX => Node::Unknown,
+            Request::Tuple(len) => Node::Tuple((0..len).map(|at| self.child(Step::Element(at))).collect()),
+            Request::Struct(names) => Node::Struct(self.fields(names)),
+            Request::Enum(names) => Node::Enum(self.variants(names)),
+        };
+        index
+    }
+
+    fn child(&mut self, step: Step) -> NodeIndex {
+        self.path.push(step);
+        let child = self.node();
+        self.path.pop();
+        child
+    }
+
+    /// Which field or variant a step selects. A name and its aliases give the same result.
+    fn identify(&mut self, step: Step) -> Option<u64> {
+        self.path.push(step);
+        let identifier = (self.observe)(self.format, &self.path).identifier;
+        self.path.pop();
+        identifier
+    }
+
+    /// Serde lists each field's aliases next to its name.
+    fn fields(&mut self, names: &'static [&'static str]) -> Vec<Member> {
+        let (mut fields, mut previous) = (Vec::<Member>::new(), None);
+        for name in names {
+            let identifier = self.identify(Step::Field(name));
+            match fields.last_mut() {
+                Some(field) if identifier.is_some() && identifier == previous => field.names.push(name),
+                _ => fields.push(Member { names: vec![name], node: self.child(Step::Field(name)) }),
+            }
+            previous = identifier;
+        }
+        fields
+    }
+
+    /// The variants by the index that decodes them.
+    fn variants(&mut self, names: &'static [&'static str]) -> Vec<Member> {
+        let by_name: Vec<_> = names.iter().map(|name| self.identify(Step::VariantName(name))).collect();
+        let mut variants = Vec::new();
+        for (index, listed) in (0..).zip(names) {
+            let Some(identifier) = self.identify(Step::Variant(index)) else { break };
+            let same = names.iter().zip(&by_name).filter(|(_, it)| **it == Some(identifier));
+            let mut names: Vec<_> = same.map(|(name, _)| *name).collect();
+            if names.is_empty() {
+                names.push(*listed);
+            }
+            variants.push(Member { names, node: self.child(Step::Variant(index)) });
+        }
+        variants
+    }
+}

@@ -1,0 +1,95 @@
+//! JSON supports self-describing types, and refuses the values that it would change.
+
+use serde_json::json;
+
+use super::*;
+use crate::{ApplyContext, Json, StateFormat, StateMachine};
+
+/// Asserts that a value is accepted exactly if unchecked JSON brings it back. Returns the refusal.
+pub(super) fn json_refusal<T>(value: &T) -> Option<String>
+where
+    T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'static,
+{
+    let comes_back = |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
+    let expected = serde_json::to_vec(value).ok().filter(comes_back);
+    let (encoded, mut snapshot) = (Json(value.clone()).into_bytes(), Vec::new());
+    let written = <Json<T> as StateFormat<T>>::snapshot(value.clone()).write_to(&mut snapshot);
+    assert_eq!(encoded.clone().ok().map(Vec::from), expected, "{value:?}: {encoded:?}");
+    assert_eq!(written.is_ok().then_some(snapshot), expected, "{value:?}: {written:?}");
+    encoded.err().map(|error| error.0)
+}
+
+#[test]
+fn self_describing_types_and_floats_are_accepted() {
+    for seed in 0..SEEDS {
+        let prng = &mut Prng::of(seed, NodeId(1));
+        let tagged =
+            (Untagged::random(prng), OneUntagged::random(prng), Tagged::random(prng), Adjacent::random(prng));
+        let fields = (Flattened::random(prng), Document::random(prng), Delete::random(prng));
+        assert_eq!(json_refusal(&(tagged, fields)), None);
+        let bits = prng.below(0x7ff << 52);
+        assert_eq!(json_refusal(&(f64::from_bits(bits), f32::from_bits((bits % (0xff << 23)) as u32))), None);
+    }
+}
+
+#[test]
+fn values_that_json_changes_are_refused() {
+    #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Shadowed {
+        Short { x: u32 },
+        Long { x: u32, y: u32 },
+    }
+    #[derive(PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Twins {
+        Deposit(u32),
+        Withdraw(u32),
+    }
+    let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!([inner]));
+    assert_eq!(json_refusal(&nested(127)), None);
+    for (refusal, cause) in [
+        (json_refusal(&Some(f64::NAN)), "NaN"),
+        (json_refusal(&f32::INFINITY), "infinity"),
+        (json_refusal(&Some(None::<u32>)), "`Some(None)`"),
+        (json_refusal(&vec![Some(())]), "`Some(())`"),
+        (json_refusal(&Some(json!(null))), "`Some(Null)`"),
+        (json_refusal(&BTreeMap::from([((1, 2), 3)])), "map keys"),
+        (json_refusal(&nested(128)), "nested too deeply"),
+        (json_refusal(&Shadowed::Long { x: 1, y: 2 }), "`untagged`"),
+        (Json(Twins::Withdraw(5)).into_bytes().err().map(|error| error.0), "`untagged`"),
+    ] {
+        assert!(refusal.as_ref().is_some_and(|it| it.contains(cause)), "{cause}: {refusal:?}");
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+struct Counter {
+    sum: u8,
+    #[serde(default)]
+    added: u8,
+}
+
+impl StateMachine for Counter {
+    type Command = Json<u8>;
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, Json(add): Json<u8>) {
+        self.sum += add;
+    }
+
+    crate::snapshot_with_serde!(nonblocking, 0 => Self, 1 => Json<Self>);
+}
+
+#[test]
+fn state_changes_to_json_at_a_version_and_accepts_an_added_field() {
+    let (state, mut restored) = (Counter { sum: 1, added: 2 }, Counter::default());
+    for (version, expected) in [(0, &[1, 2][..]), (1, br#"{"sum":1,"added":2}"#)] {
+        let mut bytes = Vec::new();
+        state.snapshot_at(version).write_to(&mut bytes).unwrap();
+        assert_eq!(bytes, expected);
+        Counter::proofread(version, &mut &bytes[..]).unwrap();
+    }
+    restored.restore(&mut &br#"{"sum":7}"#[..]).unwrap();
+    assert_eq!(restored, Counter { sum: 7, added: 0 });
+}

@@ -1,0 +1,61 @@
+//! [`Protobuf`]: commands, responses and snapshots as Protocol Buffers.
+
+use std::any::type_name;
+use std::io::{self, Read, Write};
+
+use bytes::{Bytes, BytesMut};
+use prost::{DecodeError, Message};
+
+use crate::encoding::mismatch::refusal;
+use crate::payload::too_large;
+use crate::record::BODY_BYTES_MAX;
+use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
+
+/// Encodes a `prost` message as a command, response, query or answer: `type Command = Protobuf<Command>`. For a state, use
+/// `snapshot_with_serde!(protobuf)`.
+///
+/// A message that does not decode again is refused: `prost` decodes at most 100 nested messages. `prost` omits a float field that equals
+/// 0, so -0.0 arrives as 0.0 unless the field is optional.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+pub struct Protobuf<T>(pub T);
+
+fn explain<T>(error: &DecodeError) -> String {
+    refusal(type_name::<T>(), &format_args!("{error}; nest at most 100 messages"))
+}
+
+impl<T: Message + Default + 'static> Payload for Protobuf<T> {
+    fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
+        let (start, len) = (out.len(), self.0.encoded_len());
+        if len > BODY_BYTES_MAX {
+            return Err(too_large());
+        }
+        out.reserve(len);
+        self.0.encode(out).map_err(|error| PayloadError(error.to_string()))?;
+        T::decode(&out[start..]).map(drop).map_err(|error| PayloadError(explain::<T>(&error)))
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        T::decode(bytes).map(Self).map_err(|error| PayloadError(error.to_string()))
+    }
+}
+
+fn write<T: Message + Default>(state: T, out: &mut dyn Write) -> io::Result<()> {
+    let bytes = Bytes::from(state.encode_to_vec());
+    // The decoded copy takes the place of this copy in memory.
+    drop(state);
+    T::decode(bytes.clone()).map_err(|error| io::Error::other(explain::<T>(&error)))?;
+    out.write_all(&bytes)
+}
+
+impl<S: Send + 'static, T: From<S> + Into<S> + Message + Default> StateFormat<S> for Protobuf<T> {
+    fn snapshot(state: S) -> SerdeForm<S> {
+        SerdeForm::new(state, |state, out| write(T::from(state), out))
+    }
+
+    fn read(from: &mut dyn Read) -> Result<S, Failure> {
+        let mut bytes = Vec::new();
+        from.read_to_end(&mut bytes)?;
+        let read = T::decode(bytes.as_slice());
+        read.map(T::into).map_err(|error| Failure(format!("the snapshot does not decode: {error}")))
+    }
+}
