@@ -51,6 +51,10 @@ pub(crate) const SHUT_DOWN: &str = "it was shut down";
 /// The cause of a stop that left no time to report one.
 pub(crate) const RUNTIME_GONE: &str = "its runtime is gone";
 
+/// The beginning of the note that lasts from a failed snapshot until a snapshot succeeds.
+pub(crate) const SNAPSHOT_FAILED: &str =
+    "a snapshot could not be taken, so the log keeps growing until one succeeds: ";
+
 /// How a node learned that it is no longer a member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Removal {
@@ -106,6 +110,11 @@ impl fmt::Display for StoreRefusal {
 }
 
 impl Status {
+    /// Why the node's last snapshot failed; `None` once a snapshot succeeds. Meanwhile the node does not compact its log.
+    pub fn snapshot_failure(&self) -> Option<&str> {
+        self.notes.iter().find_map(|note| note.strip_prefix(SNAPSHOT_FAILED))
+    }
+
     /// Why this node has no leader, and the remedy: for callers that get [`Error::NoLeader`](consensus_api::Error::NoLeader) from it.
     /// `None` while it has one, and on an engine without leaders while it reaches a majority.
     pub fn why_no_leader(&self) -> Option<String> {

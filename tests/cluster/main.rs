@@ -4,6 +4,7 @@
 
 mod addresses;
 mod backups;
+mod encodings;
 mod endings;
 mod faults;
 mod hosts;
@@ -151,6 +152,10 @@ tests::on_every_engine! { tests::mount:
         a_backup_that_does_not_fit_is_refused_by_name,
         a_restore_that_is_given_up_leaves_the_log_empty,
         what_an_interrupted_restore_left_is_not_begun_with,
+    }
+    encodings {
+        value_that_would_change_is_refused_on_every_path,
+        state_that_cannot_be_restored_is_a_problem_until_a_snapshot_succeeds,
     }
     machines {
         a_machine_that_keeps_its_state_is_not_replayed,

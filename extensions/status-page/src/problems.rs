@@ -84,6 +84,10 @@ pub fn problems(
             found.push(Problem { severity: Severity::Warning, text: out_of_reach(peer), remedies });
         }
     }
+    if let Some(cause) = status.snapshot_failure() {
+        let text = format!("node {} cannot take a snapshot, so its log keeps growing: {cause}", status.node);
+        found.push(problem(Severity::Warning, sentence(&text)));
+    }
     let unapplied = status.commit.0.saturating_sub(status.applied.0);
     if unapplied > UNAPPLIED_MAX {
         let text =

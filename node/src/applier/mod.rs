@@ -8,6 +8,7 @@ pub(crate) mod placement;
 pub(crate) mod point_in_time;
 pub(crate) mod pool;
 pub(crate) mod proofreading;
+mod responses;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ pub(crate) mod worker_port;
 use std::cell::Cell;
 use std::io::Read;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
     ApplyContext, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership, Payload,
@@ -254,8 +255,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(match self.sessions.receive(session, sequence, acknowledged, at.time) {
             Receipt::New => {
                 let answer = self.carry_out(at, command)?;
-                let mut bytes = BytesMut::new();
-                let bytes = answer.encode(&mut bytes).ok().map(|()| bytes.freeze());
+                let bytes = responses::encode(&answer, at);
                 if !mutated("node/answers-not-remembered") {
                     self.sessions.remember(session, sequence, bytes.clone());
                 }
@@ -287,7 +287,8 @@ impl<S: StateMachine> Applier<S> {
         }
         let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
         let header = SnapshotHeader::new(self.time, self.version);
-        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofread: None })
+        let proofreading = proofreading::Proofreading::of::<S>(self.version.machine);
+        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofreading })
     }
 
     /// Replaces the state by a snapshot's. A state machine that has persisted as much itself keeps its state.

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use consensus_api::{Snapshot, SnapshotMark};
 
-use crate::applier::proofreading::{self, Proofread};
+use crate::applier::proofreading::Proofreading;
 use crate::applier::sessions::SessionsStored;
 use crate::snapshot_header::SnapshotHeader;
 
@@ -16,15 +16,14 @@ pub struct PointInTime<T> {
     pub(crate) header: SnapshotHeader,
     pub(crate) sessions: SessionsStored,
     pub(crate) state: T,
-    /// Reads the state back as it is written.
-    pub(crate) proofread: Option<Proofread>,
+    pub(crate) proofreading: Proofreading,
 }
 
 impl<T> PointInTime<T> {
-    /// Has the state read back while it is written: one that cannot be read is an error then.
+    /// Has the state read back whatever its size.
     #[must_use]
-    pub(crate) fn proofread(self, proofread: Proofread) -> Self {
-        Self { proofread: Some(proofread), ..self }
+    pub(crate) fn proofread_any_size(self) -> Self {
+        Self { proofreading: Proofreading { any_size: true, ..self.proofreading }, ..self }
     }
 }
 
@@ -38,13 +37,10 @@ impl<T: Snapshot> PointInTime<T> {
     /// Writes the snapshot: first the node's part, then the state machine's.
     ///
     /// # Errors
-    /// Whatever the writer reports.
+    /// Whatever the writer reports, or that the state cannot be restored.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         self.header.write_to(out)?;
         self.sessions.write_to(self.header.time, out)?;
-        match self.proofread {
-            Some(proofread) => proofreading::write(self.state, proofread, out),
-            None => self.state.write_to(out),
-        }
+        self.proofreading.write(self.state, out)
     }
 }

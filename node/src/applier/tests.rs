@@ -1,5 +1,6 @@
 //! The applier by hand: entries in, replies and snapshots out.
 
+mod proofreading;
 mod upgrades;
 
 use bytes::{Bytes, BytesMut};

@@ -256,11 +256,8 @@ impl<S: StateMachine> Worker<S> {
 
     /// Takes a snapshot here, and writes it on another thread.
     fn take_snapshot(&mut self) {
-        let version = self.applier.cluster_version().machine;
         let point = match self.applier.snapshot() {
-            Ok(point) if self.proofreads => {
-                point.proofread(Box::new(move |from| S::proofread(version, from)))
-            }
+            Ok(point) if self.proofreads => point.proofread_any_size(),
             Ok(point) => point,
             Err(failure) => return self.report(Feedback::SnapshotTaken(Err(failure.0))),
         };

@@ -9,6 +9,7 @@ use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NOWHERE;
 use crate::replica::requests::forwarding::clocks::is_time_tick;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
+use crate::status::SNAPSHOT_FAILED;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Gives committed entries to the state machine, within its budgets: those that are durable here, and others if it may run ahead.
@@ -107,6 +108,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.snapshot_ended();
+        self.cx.notes.clear_snapshot_failure();
         let is_initial_state = self.members.initial_state.snapshot_ended();
         match mark {
             Ok(_) if is_initial_state => {}
@@ -120,7 +122,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             Err(cause) => {
-                self.note(format!("a snapshot could not be taken, so the log keeps growing: {cause}"));
+                self.note(format!("{SNAPSHOT_FAILED}{cause}"));
                 let error = Error::Refused { reason: format!("a snapshot could not be taken: {cause}") };
                 self.apply.fail_snapshot_waiters(&error, &mut self.cx);
             }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Time};
 
+use crate::status::SNAPSHOT_FAILED;
+
 /// So many notes are kept.
 const NOTES_MAX: usize = 32;
 /// Limits for log lines within [`SPAN`]: the same note once, so many that differ only in numbers, and so many in all.
@@ -27,6 +29,13 @@ pub(crate) struct Notes {
 impl Notes {
     pub(crate) fn texts(&self) -> &[String] {
         &self.texts
+    }
+
+    /// Removes the note of a failed snapshot. No other note displaces it.
+    pub(crate) fn clear_snapshot_failure(&mut self) {
+        let before = self.texts.len();
+        self.texts.retain(|text| !text.starts_with(SNAPSHOT_FAILED));
+        self.count += u64::from(self.texts.len() < before);
     }
 
     /// Keeps a note, and logs it unless it was logged lately.
@@ -68,7 +77,8 @@ impl Notes {
         let kinds: Vec<String> = self.texts.iter().map(|text| kind_of(text)).collect();
         let alike = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
         // The last of several maxima, so from the newest to the oldest.
-        (0..kinds.len()).rev().max_by_key(|at| alike(*at)).unwrap_or_default()
+        let displaceable = (0..kinds.len()).rev().filter(|at| !self.texts[*at].starts_with(SNAPSHOT_FAILED));
+        displaceable.max_by_key(|at| alike(*at)).unwrap_or_default()
     }
 }
 
@@ -101,6 +111,14 @@ mod tests {
         notes.now = Time::ZERO + SPAN;
         assert_eq!(notes.keep("node 3 takes no frame as large"), Some(99));
         assert_eq!(notes.count, 102);
+    }
+
+    #[test]
+    fn snapshot_failure_outlasts_other_notes() {
+        let mut notes = Notes::default();
+        notes.keep(SNAPSHOT_FAILED);
+        (0..100).for_each(|node| _ = notes.keep(&format!("node {node} was refused")));
+        assert_eq!(notes.texts()[0], SNAPSHOT_FAILED);
     }
 
     #[test]

@@ -196,7 +196,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Reads each snapshot back while it is written, also in a release build: [`StateMachine::proofread`]. That takes as much time and
+    /// Reads snapshots above 8 MiB back too, also in a release build: [`StateMachine::proofread`]. That takes as much time and
     /// memory as a restore, beside the node's work.
     #[must_use]
     pub fn proofread_snapshots(mut self) -> Self {

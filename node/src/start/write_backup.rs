@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, Snapshot, StateMachine};
+use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, StateMachine};
 use futures::FutureExt;
 use tokio::io::AsyncWrite;
 
+use crate::applier::proofreading::Proofreading;
 use crate::applier::sessions::{Limits, Sessions};
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
@@ -32,7 +33,7 @@ pub fn write_backup<S: StateMachine>(
     let write_state = |out: &mut dyn Write| {
         SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
         Sessions::new(&Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
-        machine.snapshot_at(version.machine).write_to(out)
+        Proofreading::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
     };
     let mut counted = Counted(0);
     write_state(&mut counted)?;

@@ -30,6 +30,17 @@ async fn the_newest_warnings_of_the_leader_are_shown_and_are_no_problems() {
 }
 
 #[tokio::test]
+async fn failed_snapshot_of_any_member_is_a_problem() {
+    let nodes = cluster().await;
+    nodes[1].0.note(
+        "a snapshot could not be taken, so the log keeps growing until one succeeds: no room".to_owned(),
+    );
+    let problem = "cannot take a snapshot, so its log keeps growing: no room.";
+    let (_, status) = until(&endpoints(&nodes[..3]), "status", problem).await;
+    assert!(!status.contains("No problems"), "{status}");
+}
+
+#[tokio::test]
 async fn watch_shows_what_changes_until_its_reader_has_gone() {
     let nodes = cluster().await;
     for (arguments, each_time) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {

@@ -122,7 +122,7 @@ fn a_snapshot_that_cannot_be_read_back_is_given_up_while_it_is_written() {
     let mut applier = Applier::new(Careless::default(), voters(&[1]));
     for (index, add, reads) in [(1, 6, true), (2, 7, false)] {
         applier.apply(&adding(index, add), drop).unwrap();
-        let point = applier.snapshot().unwrap().proofread(Box::new(|from| Careless::proofread(0, from)));
+        let point = applier.snapshot().unwrap().proofread_any_size();
         let written = point.write_to(&mut Vec::new()).map_err(|error| error.to_string());
         let expected =
             "what the state machine wrote cannot be restored: it holds a 7; fix its snapshot() or restore()";

@@ -1,0 +1,99 @@
+//! A value that would not arrive as it was sent is refused, and a state that cannot be restored keeps its log.
+
+use quorate::{ApplyContext, Engine, Error, Index, Queryable, StateMachine, snapshot_with_serde};
+use serde::{Deserialize, Serialize};
+
+use tests::nodes::lone_node;
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+struct Delete {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    force: bool,
+    limit: Option<u32>,
+}
+
+const OMITTED: Delete = Delete { force: false, limit: Some(0) };
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Store(Delete),
+    StoreOmitted,
+    Clear,
+    #[serde(skip)]
+    #[allow(dead_code, reason = "it shifts the indexes of the later variants")]
+    Local,
+    Deposit(u64),
+    Withdraw(u64),
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Store {
+    stored: Option<Delete>,
+    applied: u64,
+}
+
+impl StateMachine for Store {
+    type Command = Command;
+    type Response = Option<Delete>;
+
+    fn apply(&mut self, _: ApplyContext, command: Command) -> Option<Delete> {
+        self.applied += 1;
+        self.stored = match command {
+            Command::Store(delete) => Some(delete),
+            Command::StoreOmitted => Some(OMITTED),
+            _ => None,
+        };
+        self.stored.clone()
+    }
+
+    snapshot_with_serde!();
+}
+
+impl Queryable for Store {
+    type Query = ();
+    type Answer = Option<Delete>;
+
+    fn query(&self, (): ()) -> Option<Delete> {
+        self.stored.clone()
+    }
+}
+
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, cause: &str) {
+    assert!(matches!(&result, Err(Error::Refused { reason }) if reason.contains(cause)), "{result:?}");
+}
+
+pub(crate) async fn value_that_would_change_is_refused_on_every_path<E: Engine>() {
+    let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
+    assert_refused(node.propose(Command::Store(OMITTED)).await, "`skip_serializing_if`");
+    assert_refused(node.propose_batch([Command::Clear, Command::Deposit(5)]).await, "`Command::Deposit`");
+    assert_refused(node.propose(Command::Withdraw(5)).await, "`skip`");
+    assert_eq!(node.read(|store| store.applied).await, Ok(0));
+    #[cfg(feature = "client")]
+    {
+        let client = quorate::Client::in_process([node.clone()], quorate::ClientOptions::default());
+        assert_refused(client.execute(&Command::Deposit(5)).await, "`skip`");
+        let lost = client.execute(&Command::StoreOmitted).await.unwrap_err();
+        assert!(lost.was_applied() && lost.may_have_happened(), "{lost}");
+        assert!(lost.to_string().starts_with("the command was applied, but"), "{lost}");
+        assert_eq!(node.read(|store| store.applied).await, Ok(1));
+        assert_refused(client.query(&()).await, "`skip_serializing_if`");
+    }
+    node.shutdown().await;
+}
+
+pub(crate) async fn state_that_cannot_be_restored_is_a_problem_until_a_snapshot_succeeds<E: Engine>() {
+    let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
+    let mut status = node.watch();
+    node.propose(Command::StoreOmitted).await.unwrap();
+    assert_refused(node.take_snapshot().await, "`skip_serializing_if`");
+    let failed = status.wait_for(|status| status.snapshot_failure().is_some()).await.unwrap().clone();
+    assert!(
+        failed.snapshot == Index::ZERO && failed.snapshot_failure().unwrap().contains("::Store`"),
+        "{failed:?}"
+    );
+    node.propose(Command::Clear).await.unwrap();
+    node.take_snapshot().await.unwrap();
+    let mended = status.wait_for(|status| status.snapshot > Index::ZERO).await.unwrap().clone();
+    assert_eq!(mended.snapshot_failure(), None);
+    node.shutdown().await;
+}
