@@ -28,9 +28,8 @@ impl<O: Clone> Bootstrap<O> {
 
     /// The initial members that have another state than this node. `checksum` is that of this node's state.
     pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
-        let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello
-            .and_then(|hello| hello.initial.or(hello.origin?.initial))
-        {
+        let state_in = |hello: Hello| hello.initial.or_else(|| hello.origin?.initial);
+        let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello.and_then(state_in) {
             Some(other) => !self.state.matches(&other) && !mutated("node/any-initial-state"),
             None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
         };
