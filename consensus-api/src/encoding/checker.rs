@@ -56,6 +56,7 @@ impl<F: Flavor> Checker<F> {
     fn unexpected(&mut self, node: &Node) -> Result<(), Stop> {
         match node {
             Node::Unchecked => {}
+            Node::Unread => self.suspect(Cause::Fields),
             Node::Unknown => self.suspect(Cause::Unverified),
             Node::Any(_) if self.format == Format::Json => self.suspect(Cause::Ambiguous),
             Node::Any(JSON_VALUE) => return Err(self.refuse(Cause::SelfDescribing(JSON_VALUE))),
@@ -264,6 +265,9 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     #[inline]
     fn serialize_unit(mut self) -> Result<(), Stop> {
         self.null();
+        if matches!(self.node, Node::Unread) && !self.is_json() {
+            return Ok(());
+        }
         self.expect(Scalar::Unit)
     }
 

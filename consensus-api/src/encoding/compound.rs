@@ -108,7 +108,7 @@ impl<F: Flavor> Fields<'_, F> {
         match left.split_off_first() {
             Some(field) if field.names.contains(&name) => return self.of.checker.schema.node(field.node),
             Some(_) => self.of.checker.suspect(Cause::FieldName),
-            None => self.of.checker.suspect(Cause::Fields),
+            None => return &Node::Unread,
         }
         &Node::Unchecked
     }

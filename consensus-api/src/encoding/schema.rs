@@ -52,6 +52,8 @@ pub(crate) enum Node {
     Unknown,
     /// Nothing is compared from here on.
     Unchecked,
+    /// A field after the last field that is read. It matches only a value without bytes.
+    Unread,
     /// The named type calls `deserialize_any`, which needs a self-describing format.
     Any(&'static str),
     Scalar(Scalar),
