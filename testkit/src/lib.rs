@@ -5,6 +5,7 @@
 //!   [`Workload`](simulator::Workload) runs a state machine of yours on it.
 //! * [`hosts`]: processes with many groups on one disk, under the same faults. It runs the real host, and async code of yours on it.
 //! * [`groups`]: clients, operators and checkers for such processes.
+//! * [`incarnations`]: a group that is deleted and bootstrapped again on such processes, with old logs, backups and surviving clients.
 //! * [`checkers`]: one file per property. They check every step, and the whole history at the end.
 //! * [`protocol`]: a few engines without nodes. The test controls every packet, write and clock: for tests of a
 //!   protocol, incident by incident.
@@ -35,6 +36,7 @@ mod cluster;
 pub mod conformance;
 pub mod groups;
 pub mod hosts;
+pub mod incarnations;
 pub mod linearizability;
 mod model;
 pub mod protocol;

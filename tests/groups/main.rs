@@ -16,6 +16,7 @@ macro_rules! with_leaders {
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod economy;
 mod files;
+mod incarnations;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;
 mod options;

@@ -23,7 +23,7 @@ const EVENTS: [&str; 8] = [
     "ends amid batches of several groups",
 ];
 
-fn seeds() -> Option<Range<u64>> {
+pub(crate) fn seeds() -> Option<Range<u64>> {
     let told = std::env::var("QUORATE_SEEDS").ok()?;
     let (first, end) = told.split_once("..").unwrap_or(("0", &told));
     Some(first.parse().unwrap()..end.parse().unwrap())

@@ -19,7 +19,20 @@ const OF_GROUPS: [&str; 7] = [
     "raft/lease-from-a-pulse",
 ];
 
+/// The bugs that need a second incarnation of a cluster, or a mistake at its bootstrap.
+const OF_INCARNATIONS: [&str; 4] = [
+    "node/any-cluster-id",
+    "node/any-given-state",
+    "node/any-initial-state",
+    "node/session-id-is-a-position",
+];
+
 impl Mutation {
+    /// Whether the simulation of incarnations looks for it.
+    pub(crate) fn is_of_incarnations(self) -> bool {
+        OF_INCARNATIONS.contains(&self.name)
+    }
+
     /// Whether the simulator of hosts looks for it, and not that of single clusters.
     pub(crate) fn is_of_groups(self) -> bool {
         self.name.starts_with("host/") || OF_GROUPS.contains(&self.name)
@@ -68,7 +81,10 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/another-disk-takes-part", "a disk votes though the membership records another one for its node"),
     mutation("node/answer-to-an-earlier-life", "an answer meant for a read before a restart answers a later read"),
     mutation("node/answers-not-remembered", "a repeated command of a session is applied again"),
+    mutation("node/any-cluster-id", "a node with another cluster ID passes the handshake"),
     mutation("node/any-disk-is-believed", "messages in a member's name count from any disk"),
+    mutation("node/any-given-state", "a new member applies the log to a state that its cluster did not begin with"),
+    mutation("node/any-initial-state", "initial members with different states bootstrap a cluster"),
     mutation("node/applied-before-durable", "entries are applied before they are durable here"),
     mutation("node/behind-for-ever", "a member that was away refuses one whose disk was replaced meanwhile, for good"),
     mutation("node/cache-never-shrinks", "entries never leave memory"),
@@ -91,6 +107,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/removed-by-whoever-says-so", "a node believes any sender, even a stranger, that it was removed"),
     mutation("node/removed-for-ever", "a node that was removed, and added again, still takes itself for removed"),
     mutation("node/requests-never-expire", "requests have no deadline"),
+    mutation("node/session-id-is-a-position", "a session ID is a log position, which a later incarnation gives out again"),
     mutation("node/settled-too-early", "a request goes again though its entry is committed and not yet applied"),
     mutation("node/snapshot-of-the-wrong-index", "a snapshot's mark is one short of what it holds"),
     mutation("node/snapshot-without-sessions", "a snapshot does not bring back the sessions"),

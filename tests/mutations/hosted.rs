@@ -1,7 +1,7 @@
 //! What the simulator of hosts finds. Each of its laws alone finds a bug of its kind, without the others.
 
 #[path = "../groups/files.rs"]
-mod files;
+pub(crate) mod files;
 #[path = "../groups/options.rs"]
 mod options;
 

@@ -9,6 +9,7 @@
 mod alone;
 mod catalogue;
 mod hosted;
+mod incarnations;
 #[cfg(feature = "file")]
 mod older_copy;
 #[path = "../simulation/options.rs"]

@@ -5,7 +5,7 @@ use quorate::{Engine, MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;
-use crate::{hosted, options};
+use crate::{hosted, incarnations, options};
 
 /// Events before faults stop, in each seed.
 const STEPS: u64 = 3000;
@@ -27,6 +27,8 @@ pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
         hunt.seeds += 1;
         let found = if mutation.is_of_groups() {
             shows_on_hosts(mutation, seed)
+        } else if mutation.is_of_incarnations() {
+            shows_in_incarnations(mutation, seed)
         } else if mutation.name.starts_with("raft/") {
             shows::<Raft>(mutation, seed)
         } else if mutation.name.starts_with("paxos/") {
@@ -57,5 +59,11 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
 /// Likewise, in the simulator of hosts.
 fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = hosted::failure(mutation.name, seed, None)?;
+    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
+}
+
+/// Likewise, in the simulation of incarnations.
+fn shows_in_incarnations(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
+    let failed = incarnations::failure(mutation.name, seed, None)?;
     Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use consensus_api::Index;
 
 use super::{Checked, require};
+use crate::cluster::Ledger;
 
 pub(super) const NAME: &str = "digests";
 
@@ -21,4 +22,9 @@ impl Digests {
             format!("two states after entry {index}: {known:x} and {digest:x}")
         })
     }
+}
+
+/// The run is over: the final state continues the state that a member was given.
+pub(super) fn ended(given: &Ledger, last: &Ledger) -> Checked {
+    require(last.continues(given), "the initial state is kept", || format!("the final state lacks {given:?}"))
 }

@@ -270,6 +270,9 @@ impl<E: Engine> Checkers<E> {
             *checks += admin_requests.iter().count() as u64;
             self.memberships.ended(admin_requests)?;
         }
+        if self.watch.has(digests::NAME) {
+            members.iter().try_for_each(|member| digests::ended(&member.given, ledger))?;
+        }
         if self.watch.has(levels::NAME) {
             levels::ended(history, ledger)?;
         }

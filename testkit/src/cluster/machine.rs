@@ -65,9 +65,14 @@ impl StateMachine for Ledger {
 }
 
 impl Ledger {
-    /// As of a program of this version.
-    pub(crate) fn of_version(runs: u32) -> Self {
-        Self { runs, ..Self::default() }
+    /// A state that is not blank, for a cluster to begin with. It holds 1 command that no client sends.
+    pub(crate) fn initial(digest: u64) -> Self {
+        Self { applied: BTreeMap::from([(IN_SESSION, (0, 0))]), digest, ..Self::default() }
+    }
+
+    /// Whether this state has all commands of an earlier state.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        earlier.applied.iter().all(|(command, at)| self.applied.get(command) == Some(at))
     }
 
     fn digest(&mut self, part: u64) {

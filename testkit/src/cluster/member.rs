@@ -46,6 +46,8 @@ pub struct Member<E: Engine> {
     pub(crate) options: Options,
     engine: E::Options,
     initial_members: Membership,
+    /// The state that its state machine has at each start.
+    pub(crate) given: Ledger,
     random: Random,
 }
 
@@ -88,6 +90,7 @@ impl<E: Engine> Member<E> {
             options,
             engine,
             initial_members,
+            given: Ledger::default(),
             random,
         }
     }
@@ -149,7 +152,7 @@ impl<E: Engine> Member<E> {
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
         let begins =
             recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
-        let mut applier = Applier::new(Ledger::of_version(version), begins.clone());
+        let mut applier = Applier::new(Ledger { runs: version, ..self.given.clone() }, begins.clone());
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {
             let (mut own, _) = parts(bytes, has_workload);

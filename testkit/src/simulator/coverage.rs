@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use consensus_api::Capabilities;
 
 /// Happens on every engine and every disk.
-const ALWAYS: [&str; 33] = [
+const ALWAYS: [&str; 35] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
@@ -22,6 +22,8 @@ const ALWAYS: [&str; 33] = [
     "crashes",
     "crashes in a step",
     "blackouts",
+    "initial states given",
+    "crashes during a bootstrap",
     "restarts with other timing",
     "partitions",
     "pauses",

@@ -16,6 +16,7 @@ mod coverage;
 mod disk_faults;
 mod faults;
 mod frames;
+mod initial_state;
 mod journal;
 mod network;
 mod nodes;

@@ -108,8 +108,9 @@ impl Run {
     ) -> Result<Report, Failed> {
         let mut simulation = Simulation::<E>::new(&self.plan, &mut self.disks, &mut engine, self.watch);
         simulation.journal.keep(self.lines_max, self.recorded.take());
-        if let Some(workload) = self.workload.take() {
-            simulation.serve(workload);
+        match self.workload.take() {
+            Some(workload) => simulation.serve(workload),
+            None => simulation.draw_initial_state(),
         }
         // An engine's own invariants are asserts: a panic is a violation like any other.
         let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_through()));

@@ -16,6 +16,8 @@ use crate::recording::Kind;
 pub(super) enum Strike {
     /// A node crashes, or all of them.
     Crash,
+    /// A node crashes during the bootstrap, or soon after it.
+    EarlyCrash,
     /// The network falls apart.
     Partition,
     /// It falls apart again, having been whole for a moment.
@@ -55,7 +57,7 @@ impl<E: Engine> Simulation<E> {
         let mean_ms = match strike {
             Strike::Crash => self.faults.crash_every_ms,
             Strike::Partition => self.faults.partition_every_ms,
-            Strike::Flap => 0,
+            Strike::EarlyCrash | Strike::Flap => 0,
             Strike::Pause => self.faults.pause_every_ms,
             Strike::Break => self.faults.network.break_every_ms,
             Strike::Nonsense => self.faults.network.nonsense_every_ms,
@@ -101,6 +103,12 @@ impl<E: Engine> Simulation<E> {
                     let down = Duration::from_micros(chance.below(self.faults.down_max_ms * 1000));
                     self.crash(at, down);
                 }
+            }
+            Strike::EarlyCrash => {
+                if !self.is_bootstrapped() {
+                    self.count("crashes during a bootstrap");
+                }
+                self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(chance.below(500)));
             }
             Strike::Partition | Strike::Flap => {
                 let ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();

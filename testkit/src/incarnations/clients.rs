@@ -1,0 +1,106 @@
+//! Clients. They outlive incarnations, and keep a session until a replica reports it as expired.
+
+use bytes::BytesMut;
+use consensus_api::{Error, Payload, SessionId, SessionOp};
+use node::SessionAnswer;
+
+use super::Law;
+use super::service::Replica;
+use super::world::World;
+use crate::shared::Shared;
+
+/// Longer than a run, so that only a new incarnation ends a session.
+const IDLE_MAX_MS: u64 = 3_600_000;
+
+#[derive(Default)]
+pub(super) struct Client {
+    /// Its session, and the incarnation that opened it.
+    session: Option<(SessionId, usize)>,
+    sequence: u64,
+    /// The command without a response, and the incarnation that it was sent to.
+    pending: Option<(u64, usize)>,
+}
+
+impl World {
+    /// The sequence number and the command that a client sends next. It retries a command only within one incarnation.
+    fn next_command(&mut self, client: usize, incarnation: usize) -> (u64, u64) {
+        let client = &mut self.clients[client];
+        if let Some((command, _)) = client.pending.filter(|(_, sent_to)| *sent_to == incarnation) {
+            return (client.sequence, command);
+        }
+        self.last_command += 1;
+        client.sequence += 1;
+        client.pending = Some((self.last_command, incarnation));
+        self.histories[incarnation].sent.insert(self.last_command);
+        (client.sequence, self.last_command)
+    }
+}
+
+impl Replica {
+    /// Sends the next request of a client. Returns whether a write was acknowledged.
+    pub(super) async fn request(self, world: Shared<World>, client: usize) -> bool {
+        let session = world.lock().clients[client].session;
+        let Some((session, opened_in)) = session else {
+            self.open_session(&world, client).await;
+            return false;
+        };
+        let (sequence, command) = world.lock().next_command(client, self.incarnation);
+        let mut bytes = BytesMut::new();
+        command.encode(&mut bytes).expect("a number can be encoded");
+        let op = SessionOp::Command { session, sequence, acknowledged: sequence };
+        let reply = self.node.propose_in_session(op, bytes.freeze()).await;
+        let (mut world, is_survivor) = (world.lock(), opened_in != self.incarnation);
+        match reply {
+            Ok((_, SessionAnswer::Answered(response))) => {
+                let response = <(u64, u64)>::decode(response).expect("the state machine encoded it");
+                let checked = world.histories[self.incarnation].acknowledge(command, response);
+                world.report(self.node.id(), checked);
+                world.count(if is_survivor { "writes in restored sessions" } else { "writes answered" });
+                world.clients[client].pending.take_if(|(pending, _)| *pending == command);
+                return true;
+            }
+            Err(Error::SessionExpired { .. }) if is_survivor => {
+                world.count("sessions of earlier incarnations refused");
+                if world.clients[client].session == Some((session, opened_in)) {
+                    world.clients[client] = Client::default();
+                }
+            }
+            Ok(_) | Err(Error::SessionExpired { .. }) => {
+                let what = format!("answers command {command} of a live session with {reply:?}");
+                world.report(self.node.id(), Err((Law::Sessions, what)));
+            }
+            Err(_) => {}
+        }
+        false
+    }
+
+    async fn open_session(&self, world: &Shared<World>, client: usize) {
+        let Ok((_, SessionAnswer::Opened(session))) = self.node.open_session(IDLE_MAX_MS).await else {
+            return;
+        };
+        let mut world = world.lock();
+        if let Some(other) = world.owners.insert(session, client).filter(|other| *other != client) {
+            let what = format!("gives client {client} the ID {session:?}, which client {other} has got");
+            world.report(self.node.id(), Err((Law::Sessions, what)));
+        }
+        world.clients[client].session.get_or_insert((session, self.incarnation));
+    }
+
+    /// Reads the whole state linearizably. Returns whether the read was answered.
+    pub(super) async fn read(self, world: Shared<World>) -> bool {
+        let (is_stale, len_min) = {
+            let world = world.lock();
+            (self.incarnation != world.incarnation(), world.histories[self.incarnation].acknowledged_len)
+        };
+        let Ok(state) = self.node.read(|machine| machine.values.0.clone()).await else { return false };
+        let mut world = world.lock();
+        let checked = if is_stale {
+            Err((Law::Isolation, format!("answers a read with {state:?} from its old log")))
+        } else {
+            world.histories[self.incarnation].check_prefix(&state, len_min)
+        };
+        world.report(self.node.id(), checked);
+        world.count("reads answered");
+        true
+    }
+}

@@ -1,0 +1,66 @@
+//! [`Machine`]: a list of values that reports each change to the checkers.
+
+use std::io::Read;
+
+use consensus_api::{ApplyContext, Failure, NodeId, StateMachine, snapshot_with_serde};
+use serde::{Deserialize, Serialize};
+
+use super::world::World;
+use crate::shared::Shared;
+
+/// The state: each command appends itself.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Values(pub(super) Vec<u64>);
+
+impl StateMachine for Values {
+    type Command = u64;
+    /// The command, and its position.
+    type Response = (u64, u64);
+
+    fn apply(&mut self, _: ApplyContext, command: u64) -> (u64, u64) {
+        self.0.push(command);
+        (command, self.0.len() as u64 - 1)
+    }
+
+    snapshot_with_serde!();
+}
+
+pub(super) struct Machine {
+    pub(super) node: NodeId,
+    /// The incarnation that the replica's log belongs to.
+    pub(super) incarnation: usize,
+    pub(super) values: Values,
+    pub(super) world: Shared<World>,
+}
+
+impl StateMachine for Machine {
+    type Command = u64;
+    type Response = (u64, u64);
+    type Snapshot = <Values as StateMachine>::Snapshot;
+
+    fn apply(&mut self, at: ApplyContext, command: u64) -> (u64, u64) {
+        let mut world = self.world.lock();
+        let checked = world.histories[self.incarnation].apply(&self.values.0, command);
+        world.report(self.node, checked);
+        self.values.apply(at, command)
+    }
+
+    fn snapshot(&self) -> Self::Snapshot {
+        self.values.snapshot()
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.values.restore(from)?;
+        let mut world = self.world.lock();
+        // An initial member with a wrong backup restores it before it can compare it.
+        if world.places.get(&self.node).is_none_or(|place| !place.has_wrong_backup) {
+            let checked = world.histories[self.incarnation].check_state(&self.values.0);
+            world.report(self.node, checked);
+        }
+        Ok(())
+    }
+
+    fn may_block(&self) -> bool {
+        false
+    }
+}

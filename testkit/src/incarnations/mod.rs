@@ -1,0 +1,105 @@
+//! Successive incarnations of one group on simulated [`hosts`](crate::hosts), under the mistakes of an operator.
+//!
+//! A run bootstraps a group, serves clients, deletes the group, and bootstraps it again under the same cluster name and group number. Each
+//! incarnation begins blank, with a given state, or from a backup. Machines crash and the network fails meanwhile. The seed also draws these
+//! faults:
+//!
+//! * A host misses the deletion. It returns with its old log, as an initial member or as a new member.
+//! * An initial member has another state than the others, or a new member is given a state.
+//! * Clients of earlier incarnations keep using their sessions.
+//!
+//! The operator corrects each mistake after a while. Then all members must converge.
+
+mod clients;
+mod history;
+mod machine;
+mod operator;
+mod scenario;
+mod service;
+mod tool;
+mod world;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use consensus_api::Engine;
+
+use crate::hosts::Disk;
+use scenario::Scenario;
+
+/// A property that a run checks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Law {
+    /// A replica with the log of an earlier incarnation is not recorded as a member, applies no newer command and answers no read.
+    Isolation,
+    /// Every replica begins with the initial state and applies the same commands. A read returns all acknowledged writes.
+    Agreement,
+    /// No two clients get the same session ID. A client gets the response to its own command, which is applied once.
+    Sessions,
+    /// No replica stops without a cause. Once faults and mistakes have ended, every member serves clients.
+    Progress,
+}
+
+impl fmt::Display for Law {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Isolation => "no log of another incarnation takes part",
+            Self::Agreement => "all replicas continue the same initial state",
+            Self::Sessions => "a session belongs to one client",
+            Self::Progress => "healthy members make progress",
+        })
+    }
+}
+
+/// The parameters of a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The source of all randomness.
+    pub seed: u64,
+    /// The only law to check. `None` checks all laws.
+    pub watched_by: Option<Law>,
+    /// Whether the journal is printed as it is written.
+    pub tells: bool,
+}
+
+impl Plan {
+    /// A run of this seed that checks all laws.
+    pub const fn new(seed: u64) -> Self {
+        Self { seed, watched_by: None, tells: false }
+    }
+}
+
+/// The result of a run in which all laws held.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
+    pub digest: u64,
+    /// How often each kind of event occurred.
+    pub counts: BTreeMap<&'static str, u64>,
+}
+
+/// A run in which a law was violated, or something panicked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Failed {
+    /// The law; `None` after a panic.
+    pub law: Option<Law>,
+    /// The seed, what was seen, and the end of the journal.
+    pub what: String,
+}
+
+/// Runs a plan on engine `E`, on the disks that `disk` makes from seeds. The disks must support
+/// [`DiskFault::Wiped`](crate::hosts::DiskFault::Wiped).
+///
+/// # Errors
+/// The first violation.
+pub fn run<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Result<Report, Failed> {
+    let mut scenario = Scenario::start::<E, D>(plan, disk);
+    let ran = node::caught(|| scenario.run());
+    let (digest, world) = (scenario.simulation.digest(), scenario.world.lock());
+    let law = world.violation.as_ref().map(|(law, _)| *law);
+    ran.map(|()| Report { digest, counts: world.counts.clone() }).map_err(|what| Failed { law, what })
+}

@@ -1,0 +1,184 @@
+//! [`Scenario`]: lets time pass, with clients and random faults, and checks the laws meanwhile.
+
+use std::time::Duration;
+
+use consensus_api::{Engine, NodeId};
+use node::NodeConfig;
+
+use super::service::{Replica, Slot, boot};
+use super::world::World;
+use super::{Law, Plan};
+use crate::Random;
+use crate::hosts::{Disk, Fault, Setup, Simulation, Task};
+use crate::shared::Shared;
+
+const HOSTS: u64 = 4;
+const TICK: Duration = Duration::from_millis(50);
+/// Faults end if a step of the operator has taken this long.
+const FAULTS_MAX: Duration = Duration::from_secs(5);
+/// The time that a step may take without faults.
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+/// The operator gives up an attempt after this time, and begins the next.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+const FAULTS: [Fault; 8] = [
+    Fault::Crash,
+    Fault::Kill,
+    Fault::Blackout,
+    Fault::Pause,
+    Fault::Partition,
+    Fault::Cut,
+    Fault::Storm,
+    Fault::DiskStall,
+];
+
+pub(super) struct Scenario {
+    pub(super) simulation: Simulation<Slot>,
+    pub(super) world: Shared<World>,
+    /// For the operator's decisions.
+    pub(super) chance: Random,
+    pub(super) can_add_members: bool,
+    /// For clients and faults.
+    background: Random,
+    /// The mean number of ticks between faults; 0 for a run without faults of machines.
+    fault_ticks: u64,
+}
+
+impl Scenario {
+    pub(super) fn start<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Self {
+        let root = Random::new(plan.seed);
+        let mut chance = root.stream("operator", 0);
+        let mut setup = Setup::new(plan.seed, HOSTS);
+        (setup.tells, setup.fault_duration_max) = (plan.tells, Duration::from_secs(3));
+        let world = Shared::new(World { watched_by: plan.watched_by, ..World::default() });
+        let config = match chance.below(3) {
+            0 => NodeConfig::default(),
+            1 => NodeConfig::default().snapshot_every_bytes(0),
+            _ => NodeConfig::default().snapshot_every_bytes(1 << 10),
+        };
+        let shared = world.clone();
+        let program = move |booted| boot::<E, _>(booted, shared.clone(), config.clone());
+        Self {
+            simulation: Simulation::new(setup, disk, program),
+            world,
+            fault_ticks: [0, 15, 40, 100][chance.below(4) as usize],
+            chance,
+            can_add_members: E::CAPABILITIES.membership_change,
+            background: root.stream("background", 0),
+        }
+    }
+
+    /// The replica that runs on a host.
+    pub(super) fn replica(&self, host: NodeId) -> Option<Replica> {
+        self.simulation.app(host)?.lock().clone()
+    }
+
+    /// Spawns a request at the replica on a host. The result is `false` if no replica runs there.
+    pub(super) fn spawn<F: Future<Output = bool> + Send + 'static>(
+        &mut self,
+        host: NodeId,
+        request: impl FnOnce(Replica, Shared<World>) -> F + Send + 'static,
+    ) -> Task<bool> {
+        let world = self.world.clone();
+        self.simulation.spawn(host, move |slot, process| async move {
+            let Some(replica) = slot.lock().clone() else { return false };
+            process.timeout(ATTEMPT_TIMEOUT, request(replica, world)).await == Some(true)
+        })
+    }
+
+    /// Lets up to this many milliseconds pass.
+    pub(super) fn pass(&mut self, millis_max: u64) {
+        let end = self.simulation.now() + Duration::from_millis(self.chance.below(millis_max));
+        while self.simulation.now() < end {
+            self.tick(true);
+        }
+    }
+
+    /// Lets time pass until a step of the operator is done.
+    pub(super) fn until(&mut self, step: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+        self.simulation.tell(format_args!("the operator waits until {step}"));
+        let (calm_at, mut is_calm) = (self.simulation.now() + FAULTS_MAX, false);
+        while !is_done(self) {
+            let now = self.simulation.now();
+            if now >= calm_at && !is_calm {
+                is_calm = true;
+                self.simulation.calm();
+            }
+            if now >= calm_at + STEP_TIMEOUT {
+                let status = |host| Some(self.replica(host)?.node.status());
+                let statuses: Vec<_> = self.simulation.nodes().into_iter().filter_map(status).collect();
+                let what = format!("timed out waiting until {step}: {statuses:?}");
+                self.world.lock().violate(Law::Progress, what.clone());
+                self.simulation.fail(what);
+            }
+            self.tick(!is_calm);
+        }
+    }
+
+    /// Repeats a request at random hosts of `hosts` until it succeeds.
+    pub(super) fn retry<F: Future<Output = bool> + Send + 'static>(
+        &mut self,
+        step: &str,
+        hosts: &[NodeId],
+        request: impl FnOnce(Replica, Shared<World>) -> F + Clone + Send + 'static,
+    ) {
+        let mut attempt: Option<Task<bool>> = None;
+        self.until(step, |scenario| {
+            if attempt.as_ref().is_some_and(|task| !task.is_over()) {
+                return false;
+            }
+            if attempt.take().and_then(|task| task.take()) == Some(true) {
+                return true;
+            }
+            let host = scenario.chance.pick(hosts).copied();
+            attempt = host.map(|host| scenario.spawn(host, request.clone()));
+            false
+        });
+    }
+
+    /// Makes a machine lose power during one of its next writes, in runs with faults.
+    pub(super) fn maybe_crash(&mut self, host: NodeId) {
+        if self.fault_ticks > 0 && self.chance.one_in(3) {
+            self.world.lock().count("crashes at a bootstrap");
+            self.simulation.inject_at(host, Fault::Crash);
+        }
+    }
+
+    fn tick(&mut self, has_faults: bool) {
+        if has_faults && self.background.one_in(self.fault_ticks) {
+            self.simulation.inject(FAULTS[self.background.below(FAULTS.len() as u64) as usize]);
+        }
+        let host = NodeId(self.background.between(1, HOSTS));
+        let clients = self.world.lock().clients.len() as u64;
+        let client = self.background.below(clients) as usize;
+        match self.background.below(6) {
+            0 => drop(self.spawn(host, Replica::read)),
+            1 | 2 if clients > 0 => drop(self.spawn(host, move |replica, world| async move {
+                let is_current = replica.incarnation == world.lock().incarnation();
+                is_current && replica.request(world, client).await
+            })),
+            _ => {}
+        }
+        self.simulation.run_for(TICK);
+        self.check_memberships();
+        let violation = self.world.lock().violation.clone();
+        if let Some((law, what)) = violation {
+            self.simulation.fail(format_args!("\"{law}\" is violated: {what}"));
+        }
+    }
+
+    /// Checks that no member has recorded the store of a replica with an old log.
+    fn check_memberships(&self) {
+        let mut world = self.world.lock();
+        let current = world.incarnation();
+        let Some((&stale, _)) = world.places.iter().find(|(_, place)| place.incarnation != current) else {
+            return;
+        };
+        let replicas = self.simulation.nodes().into_iter().filter_map(|host| self.replica(host));
+        for replica in replicas.filter(|replica| replica.incarnation == current) {
+            if replica.node.watch().borrow().membership.store(stale).is_some() {
+                let what = format!("has recorded the old log of node {stale} as a member's");
+                world.report(replica.node.id(), Err((Law::Isolation, what)));
+            }
+        }
+    }
+}

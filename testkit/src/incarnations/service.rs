@@ -1,0 +1,132 @@
+//! The program of every process: a host that follows the operator's orders.
+
+use std::time::Duration;
+
+use consensus_api::{Engine, GroupStorage, StartError};
+use node::{Host, Node, NodeConfig};
+
+use super::Law;
+use super::machine::{Machine, Values};
+use super::tool::Tool;
+use super::world::{CLUSTER, GROUP, Job, Place, World};
+use crate::hosts::{Boot, BootError, Process};
+use crate::shared::Shared;
+
+/// How often a host reads its orders.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A running replica, and the incarnation that its log belongs to.
+#[derive(Clone)]
+pub(super) struct Replica {
+    pub(super) node: Node<Machine, ()>,
+    pub(super) incarnation: usize,
+}
+
+/// The replica of a process, if one runs.
+pub(super) type Slot = Shared<Option<Replica>>;
+
+/// Starts a host. If a job needs the storage alone, the process does that job and exits instead.
+pub(super) async fn boot<E: Engine, S: GroupStorage>(
+    Boot { process, storage, transport }: Boot<S>,
+    world: Shared<World>,
+    config: NodeConfig,
+) -> Result<Slot, BootError> {
+    let id = process.id();
+    let job = world.lock().jobs.get(&id).cloned();
+    match job {
+        Some(Job::Backup) => {
+            let backup = Tool::open(storage, id, E::NAME)?.backup().await?;
+            world.lock().backups.push(backup);
+        }
+        Some(Job::Restore(backup, members)) => {
+            Tool::open(storage, id, E::NAME)?.restore(backup, members).await?;
+        }
+        Some(Job::Delete) | None => {
+            let host = Host::<()>::builder(CLUSTER, id)
+                .storage(storage)
+                .transport(transport)
+                .engine::<E>()
+                .clock(process.clock())
+                .group_config(config)
+                .simulated(process.seed())
+                .start()?;
+            let slot = Slot::default();
+            tokio::spawn(Service { host, process, world, slot: slot.clone() }.serve());
+            return Ok(slot);
+        }
+    }
+    world.lock().jobs.remove(&id);
+    Err("the tool has done its job".into())
+}
+
+struct Service<E> {
+    host: Host<(), E>,
+    process: Process,
+    world: Shared<World>,
+    slot: Slot,
+}
+
+impl<E: Engine> Service<E> {
+    async fn serve(self) {
+        let id = self.process.id();
+        loop {
+            let job = self.world.lock().jobs.get(&id).cloned();
+            match job {
+                Some(Job::Delete) => {
+                    let _replica = self.slot.lock().take();
+                    match self.host.remove(GROUP).await {
+                        Ok(()) => {
+                            let mut world = self.world.lock();
+                            world.places.remove(&id);
+                            world.jobs.remove(&id);
+                        }
+                        Err(error) => self.failed(&format!("cannot remove its log: {error}")),
+                    }
+                }
+                Some(Job::Backup | Job::Restore(..)) => self.process.exit("a tool needs its storage"),
+                None => self.supervise(),
+            }
+            self.process.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Starts the replica, if it should run and does not.
+    fn supervise(&self) {
+        let id = self.process.id();
+        let Some(place) = self.world.lock().places.get(&id).cloned() else { return };
+        let Some(replica) = self.slot.lock().clone() else { return self.start(place) };
+        let Some(cause) = replica.node.watch().borrow().stopped.clone() else { return };
+        *self.slot.lock() = None;
+        if place.members.is_empty() && !place.given.is_empty() && cause.contains("was given a state") {
+            let mut world = self.world.lock();
+            world.count("given states refused");
+            world.places.insert(id, Place { given: Vec::new(), ..place });
+        } else {
+            self.failed(&format!("has stopped: {cause}"));
+        }
+    }
+
+    fn start(&self, Place { incarnation, members, given, .. }: Place) {
+        let id = self.process.id();
+        let machine = Machine { node: id, incarnation, values: Values(given), world: self.world.clone() };
+        let started = if members.is_empty() {
+            self.host.group(GROUP, [id], machine).join().start()
+        } else {
+            self.host.group(GROUP, members, machine).start()
+        };
+        match started {
+            Ok(node) => *self.slot.lock() = Some(Replica { node, incarnation }),
+            // The previous replica has not ended yet.
+            Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
+            Err(error) => self.failed(&format!("cannot start its replica: {error}")),
+        }
+    }
+
+    /// Ends the process after a failure, which only a fault of its disk excuses.
+    fn failed(&self, what: &str) {
+        if !self.process.may_disk_fail() {
+            self.world.lock().report(self.process.id(), Err((Law::Progress, what.to_owned())));
+        }
+        self.process.exit(what);
+    }
+}

@@ -1,0 +1,88 @@
+//! [`World`]: what outlives the processes: the operator's orders, the backups, the clients, and the records of the checkers.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consensus_api::{GroupId, Index, NodeId, SessionId};
+
+use super::Law;
+use super::clients::Client;
+use super::history::{Checked, History};
+
+/// The cluster name and the group number of all incarnations.
+pub(super) const CLUSTER: &str = "incarnations";
+pub(super) const GROUP: GroupId = GroupId(7);
+
+#[derive(Default)]
+pub(super) struct World {
+    /// The hosts that are to run a replica.
+    pub(super) places: BTreeMap<NodeId, Place>,
+    /// Unfinished jobs. A host with a job starts no replica.
+    pub(super) jobs: BTreeMap<NodeId, Job>,
+    pub(super) backups: Vec<Backup>,
+    /// By incarnation.
+    pub(super) histories: Vec<History>,
+    pub(super) clients: Vec<Client>,
+    /// The client that each session ID was given to.
+    pub(super) owners: BTreeMap<SessionId, usize>,
+    pub(super) last_command: u64,
+    pub(super) watched_by: Option<Law>,
+    /// The first violation.
+    pub(super) violation: Option<(Law, String)>,
+    pub(super) counts: BTreeMap<&'static str, u64>,
+}
+
+/// How a host starts its replica.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Place {
+    /// The incarnation that the log belongs to.
+    pub(super) incarnation: usize,
+    /// The initial members. Empty for a replica that waits to be added.
+    pub(super) members: Vec<NodeId>,
+    /// The state that the state machine is given.
+    pub(super) given: Vec<u64>,
+    pub(super) has_wrong_backup: bool,
+}
+
+/// Work on the log of a host.
+#[derive(Clone)]
+pub(super) enum Job {
+    /// The running host removes the log, and starts no replica until it gets a new place.
+    Delete,
+    /// A tool copies the newest snapshot while the host is down.
+    Backup,
+    /// A tool replaces the log with a backup while the host is down. The new log has these initial members.
+    Restore(Backup, Vec<NodeId>),
+}
+
+/// A copy of a snapshot.
+#[derive(Clone)]
+pub(super) struct Backup {
+    pub(super) index: Index,
+    pub(super) bytes: Bytes,
+    pub(super) values: Vec<u64>,
+}
+
+impl World {
+    /// The newest incarnation.
+    pub(super) fn incarnation(&self) -> usize {
+        self.histories.len().saturating_sub(1)
+    }
+
+    pub(super) fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// Records the result of a check of this node.
+    pub(super) fn report(&mut self, node: NodeId, checked: Checked) {
+        if let Err((law, what)) = checked {
+            self.violate(law, format!("node {node} {what}"));
+        }
+    }
+
+    pub(super) fn violate(&mut self, law: Law, what: String) {
+        if self.watched_by.is_none_or(|only| only == law) {
+            self.violation.get_or_insert((law, what));
+        }
+    }
+}

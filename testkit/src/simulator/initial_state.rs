@@ -1,0 +1,28 @@
+//! Clusters that begin with a state. The initial members store it as a snapshot before they vote, and new members must receive it.
+
+use consensus_api::{Engine, Time};
+
+use super::strikes::Strike;
+use super::{Happening, Ledger, Simulation};
+use crate::Random;
+
+/// A bootstrap with its snapshot takes about this long.
+const BOOTSTRAP_NANOS: u64 = 60_000_000;
+
+impl<E: Engine> Simulation<E> {
+    /// Gives the initial members a state, in half of the runs that take snapshots. Some of these runs have a crash during the bootstrap.
+    pub(super) fn draw_initial_state(&mut self) {
+        let mut chance = Random::new(self.plan.seed).stream("initial state", 0);
+        if self.faults.snapshot_every_entries == 0 || chance.one_in(2) {
+            return;
+        }
+        let state = Ledger::initial(chance.next());
+        for member in self.members.iter_mut().filter(|member| member.is_initial()) {
+            member.given = state.clone();
+        }
+        self.count("initial states given");
+        if self.faults.crash_every_ms > 0 && chance.one_in(2) {
+            self.at(Time(chance.below(BOOTSTRAP_NANOS)), Happening::Strike(Strike::EarlyCrash));
+        }
+    }
+}

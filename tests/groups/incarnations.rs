@@ -1,0 +1,71 @@
+//! A group that is deleted and bootstrapped again, on every engine. `QUORATE_SEEDS=0..1000` runs those seeds, and `QUORATE_TELL=1` prints
+//! their journals.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use quorate::Engine;
+use testkit::incarnations::{Failed, Plan, Report, run};
+
+use crate::files::Files;
+use crate::seeds::seeds;
+
+/// The events that a large sample must contain.
+const EVENTS: [&str; 12] = [
+    "writes answered",
+    "reads answered",
+    "blank initial states",
+    "given initial states",
+    "restores",
+    "crashes at a bootstrap",
+    "initial members with another state",
+    "old logs among initial members",
+    "cluster names reused",
+    "group numbers reused",
+    "writes in restored sessions",
+    "sessions of earlier incarnations refused",
+];
+
+/// The additional events on engines that can add members.
+const WITH_CHANGES: [&str; 4] =
+    ["members added", "old logs added", "new members with a state", "given states refused"];
+
+fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
+    let mut plan = Plan::new(seed);
+    plan.tells = std::env::var_os("QUORATE_TELL").is_some();
+    run::<E, _>(plan, Files::new)
+}
+
+/// Runs these seeds, unless others are requested. Returns the events that occurred.
+fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
+    let (mut events, mut failed) = (BTreeSet::new(), Vec::new());
+    for seed in seeds().unwrap_or(sample) {
+        match run_seed::<E>(seed) {
+            Ok(report) => events.extend(report.counts.into_keys()),
+            Err(Failed { law, .. }) => failed.push((seed, law)),
+        }
+    }
+    assert!(failed.is_empty(), "on {} these seeds fail: {failed:?}; QUORATE_SEEDS=7..8 runs seed 7", E::NAME);
+    events
+}
+
+fn laws_in_a_small_sample_hold<E: Engine>() {
+    assert!(sample::<E>(0..3).contains("writes answered"));
+}
+
+fn laws_in_a_sample_with_every_fault_hold<E: Engine>() {
+    let events = sample::<E>(3..100);
+    let expected = EVENTS.iter().chain(WITH_CHANGES.iter().filter(|_| E::CAPABILITIES.membership_change));
+    let absent: Vec<_> = expected.filter(|event| !events.contains(*event)).collect();
+    assert!(absent.is_empty() || seeds().is_some(), "these events never occurred: {absent:?}");
+}
+
+fn run_with_the_same_seed_is_the_same<E: Engine>() {
+    assert_eq!(run_seed::<E>(1).unwrap(), run_seed::<E>(1).unwrap());
+}
+
+tests::on_every_engine! { tests::each:
+    laws_in_a_small_sample_hold,
+    run_with_the_same_seed_is_the_same,
+    #[ignore = "takes long"] laws_in_a_sample_with_every_fault_hold,
+}

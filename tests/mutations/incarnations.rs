@@ -1,0 +1,43 @@
+//! What the simulation of incarnations finds. Each of its laws alone finds a bug of its kind.
+
+use consensus_api::mutation::mutate;
+use quorate::Raft;
+use testkit::incarnations::{Failed, Law, Plan, run};
+
+use crate::catalogue::named;
+use crate::hosted::files::Files;
+use crate::simulated::hunt;
+
+/// A law, and a seeded bug that violates it.
+const ROWS: [(Law, &str); 5] = [
+    (Law::Isolation, "node/any-cluster-id"),
+    (Law::Agreement, "node/any-initial-state"),
+    (Law::Agreement, "node/any-given-state"),
+    (Law::Sessions, "node/session-id-is-a-position"),
+    (Law::Progress, "node/founded-without-all"),
+];
+
+/// The search ends with the first seed that shows the bug.
+const SEEDS: u64 = 100;
+
+/// How this seed fails with the bug, if it does.
+pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Law>) -> Option<Failed> {
+    let mut plan = Plan::new(seed);
+    plan.watched_by = watched_by;
+    mutate(Some(bug));
+    let ran = run::<Raft, _>(plan, Files::new);
+    mutate(None);
+    ran.err()
+}
+
+#[test]
+fn each_law_of_incarnations_alone_finds_its_bug() {
+    let mut missed = Vec::new();
+    for (law, bug) in ROWS {
+        let shows = |seed: &u64| failure(bug, *seed, Some(law)).is_some_and(|it| it.law == Some(law));
+        let found = (0..SEEDS).find(shows);
+        println!("{law}: {bug}: {found:?} {:?}", hunt(named(bug), 20, 20));
+        missed.extend(found.is_none().then_some((law, bug)));
+    }
+    assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
+}
