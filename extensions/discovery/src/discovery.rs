@@ -79,14 +79,18 @@ impl DiscoveryConfig {
                 "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
-        let (file, state) = open(folder.as_ref().to_owned()).await?;
+        let (file, state) = open(folder.as_ref().to_owned(), self.owner_only).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-        let policy = Policy { voters: self.expected.min(self.voters_max), replace_after: self.replace_after };
+        let policy = Policy {
+            voters: self.expected.min(self.voters_max),
+            replace_after: self.replace_after,
+            follows_moves: self.follow_moves,
+        };
         let agent = Agent::new(
             state,
             Location { endpoint, address, started_at },
             Seeds::new(seeds.len()),
-            (self.expected, policy.voters),
+            (self.expected, policy),
             StdRng::seed_from_u64(draw()?),
         );
         let driver = Driver::new(agent, socket, Seal::new(cluster, self.secret.as_ref()), file);
@@ -184,9 +188,9 @@ async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
 }
 
 /// Opens the state of this machine, and begins its next start.
-async fn open(folder: PathBuf) -> Result<(StateFile, State), DiscoveryError> {
+async fn open(folder: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
     let opened = spawn_blocking(move || {
-        let (file, state) = StateFile::open(&folder)?;
+        let (file, state) = StateFile::open(&folder, owner_only)?;
         let mut state = match state {
             Some(state) => state,
             None => State { machine: MachineId(draw()?), ..State::default() },
@@ -219,7 +223,8 @@ mod tests {
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));
-        let (machines, policy) = (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None });
+        let (machines, policy) =
+            (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None, follows_moves: true });
         tokio::spawn(Task::new(node.of_any_engine(), machines, commands, policy).run(requested, placed));
         let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
         let cause = ended.expect("the node ends").unwrap_err().to_string();

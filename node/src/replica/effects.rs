@@ -104,7 +104,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// A snapshot from a peer replaces everything up to its index.
     #[cold]
     fn install_snapshot(&mut self, mark: SnapshotMark) {
-        self.members.removal.learn(self.cx.now, mark.index, mark.membership.clone());
+        self.members.learn(self.cx.now, mark.index, mark.membership.clone());
         // It may contain proposals of its generation or an earlier one, which then never appear as entries.
         self.requests.proposals.end_covered_by_snapshot(mark.generation);
         self.log.commit = self.log.commit.max(mark.index);
@@ -141,6 +141,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else if self.members.lacks_handshake(to, self.engine.membership(), &self.cx) {
             self.members.query_store(to, &mut self.cx);
         } else if first > Index(1) || !self.needs_a_snapshot(to) {
+            self.record_assertion(to, &outgoing.message);
             self.cx.send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
         }
         self.buffers.sent.push(Sent { to, first, last, bytes });
@@ -157,6 +158,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return self.log.writes.hold(seq, outgoing);
         }
         let to = outgoing.to;
+        self.record_assertion(to, &outgoing.message);
         self.cx.send_of_engine(outgoing);
         self.delay_frame(to);
     }
@@ -174,6 +176,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let mut still_true = self.engine.still_true(&held.message);
             still_true |= mutated("node/held-message-sent-though-overwritten");
             if still_true {
+                self.record_assertion(held.to, &held.message);
                 self.cx.send_of_engine(held);
             }
         }
