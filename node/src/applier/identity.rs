@@ -124,9 +124,12 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Describes the state that the state machine was given, also by the checksum that version 0.1.1 compares.
-    pub(crate) fn given_state(&self, keeps_snapshots: bool) -> Result<(InitialState, GivenState), Failure> {
-        let checksum = catch_panic(|| Ok(GivenState::of(self.machine.snapshot_at(0))?))?;
-        if checksum.is_blank() {
+    pub(crate) fn given_state(
+        &self,
+        keeps_snapshots: bool,
+    ) -> Result<(InitialState, Option<GivenState>), Failure> {
+        let checksum = catch_panic(|| Ok(GivenState::of(self.machine.snapshot_at(0))?)).ok();
+        if checksum.is_some_and(GivenState::is_blank) {
             return Ok((InitialState::BLANK, checksum));
         }
         let index = if keeps_snapshots { GIVEN_STATE_INDEX } else { Index::ZERO };

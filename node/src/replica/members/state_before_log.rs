@@ -17,7 +17,7 @@ use crate::replica::context::Context;
 #[derive(Debug, Default)]
 pub(crate) struct StateBeforeLog {
     /// The digest and the checksum of the state that this node was given, unless a snapshot or its own disk has replaced that state.
-    given: Option<([u8; 16], GivenState)>,
+    given: Option<([u8; 16], Option<GivenState>)>,
     /// The initial members with their stores, if this node is an initial member and has no snapshot of an entry.
     initial_members: Membership,
     /// The state is stored as the snapshot of entry 0, as versions before 0.1.2 store it.
@@ -31,12 +31,12 @@ impl StateBeforeLog {
         Self { given: None, initial_members, is_saved: snapshot.as_ref().is_some_and(is_first) }
     }
 
-    pub(crate) fn set_given(&mut self, state: &InitialState, checksum: GivenState) {
+    pub(crate) fn set_given(&mut self, state: &InitialState, checksum: Option<GivenState>) {
         self.given = Some((state.content, checksum));
     }
 
     pub(crate) fn checksum(&self) -> Option<GivenState> {
-        self.given.map(|(_, checksum)| checksum)
+        self.given?.1
     }
 
     pub(crate) fn set_initial_members(&mut self, members: Membership) {
@@ -53,15 +53,17 @@ impl StateBeforeLog {
     pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
         let initial = cx.origin.get().and_then(|origin| origin.initial);
         let (Some(initial), Some((given, _))) = (initial, self.given) else { return Ok(()) };
-        if given == initial.content || initial == InitialState::UNWRITABLE || mutated("node/any-given-state")
-        {
+        // An initial member may have been upgraded to a program that can write its state.
+        let is_unknown =
+            initial == InitialState::UNWRITABLE && self.initial_members.contains(cx.identity.node);
+        if given == initial.content || is_unknown || mutated("node/any-given-state") {
             return Ok(());
         }
         Err(if initial == InitialState::BLANK {
             "this node was given a state, and its cluster began with an empty state; start it with an empty state machine, and \
              restore a backup by bootstrapping a new cluster with it"
         } else {
-            "this node was given another state than its cluster began with, and the cluster's storage keeps no snapshot that could \
+            "this node was given another state than its cluster began with, and the cluster has no snapshot that could \
              replace it; start it with the state that the initial members were given"
         }
         .to_owned())
