@@ -29,7 +29,7 @@ impl<O: Clone> Bootstrap<O> {
     /// The initial members that have another state than this node. `checksum` is that of this node's state.
     pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
         let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello
-            .and_then(|hello| hello.initial.or(hello.origin?.initial))
+            .and_then(|hello| hello.initial.or_else(|| hello.origin?.initial))
         {
             Some(other) => !self.state.matches(&other) && !mutated("node/any-initial-state"),
             None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
