@@ -104,11 +104,9 @@ impl Scenario {
                 self.simulation.calm();
             }
             if now >= calm_at + STEP_TIMEOUT {
-                let status = |host| Some(self.replica(host)?.node.status());
-                let statuses: Vec<_> = self.simulation.nodes().into_iter().filter_map(status).collect();
-                let what = format!("timed out waiting until {step}: {statuses:?}");
+                let what = format!("timed out waiting until {step}");
                 self.world.lock().violate(Law::Progress, what.clone());
-                self.simulation.fail(what);
+                self.fail(&what);
             }
             self.tick(!is_calm);
         }
@@ -162,8 +160,16 @@ impl Scenario {
         self.check_memberships();
         let violation = self.world.lock().violation.clone();
         if let Some((law, what)) = violation {
-            self.simulation.fail(format_args!("\"{law}\" is violated: {what}"));
+            self.fail(&format!("\"{law}\" is violated: {what}"));
         }
+    }
+
+    /// Fails the run, with the status of each replica.
+    fn fail(&self, what: &str) -> ! {
+        for replica in self.simulation.nodes().into_iter().filter_map(|host| self.replica(host)) {
+            self.simulation.tell(format_args!("{:?}", replica.node.status()));
+        }
+        self.simulation.fail(what)
     }
 
     /// Checks that no member has recorded the store of a replica with an old log.
