@@ -4,7 +4,9 @@
 use std::io;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{ApplyContext, ClusterId, Entry, Failure, Index, SessionId, Snapshot, StateMachine};
+use consensus_api::{
+    ApplyContext, ClusterId, Entry, Failure, Generation, Index, Membership, SessionId, Snapshot, StateMachine,
+};
 use sha2::{Digest, Sha256};
 
 use crate::applier::{Applier, catch_panic};
@@ -45,6 +47,14 @@ impl<S: StateMachine> Applier<S> {
                 )))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Takes the members that the log begins with, if the state is still the initial state. A backup's snapshot lacks their stores, and the
+    /// next snapshot must have them.
+    pub(crate) fn set_initial_members(&mut self, members: &Membership) {
+        if self.applied > Index::ZERO && self.generation == Generation::ZERO {
+            self.membership = members.clone();
         }
     }
 

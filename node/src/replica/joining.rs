@@ -30,6 +30,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         applier
             .share_origin(&self.cx.origin.shared)
             .map_err(|Failure(problem)| StartError::Log { node, problem })?;
+        applier.set_initial_members(self.members.removal.members_as_of().1);
         self.set_machine_version(applier.runs().machine);
         self.version_agreed(applier.cluster_version());
         let is_alone = self.engine.membership().voters() == [node];

@@ -62,6 +62,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let origin = StoredOrigin::recover(&mut outline, node)?;
         begin_behind_snapshot(&mut outline, snapshot.as_ref(), &mut effects);
+        // The snapshot of a backup has no stores. The log records them at the same index, at the bootstrap.
+        let snapshot = snapshot.map(|mark| match &outline.snapshot {
+            Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
+                logged.clone()
+            }
+            _ => mark,
+        });
         let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref());
         let bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         match &bootstrap {
