@@ -4,9 +4,7 @@ use consensus_api::mutation::mutate;
 use quorate::Raft;
 use testkit::incarnations::{Failed, Law, Plan, run};
 
-use crate::catalogue::named;
 use crate::hosted::files::Files;
-use crate::simulated::hunt;
 
 /// A law, and a seeded bug that violates it.
 const ROWS: [(Law, &str); 5] = [
@@ -36,7 +34,7 @@ fn each_law_of_incarnations_alone_finds_its_bug() {
     for (law, bug) in ROWS {
         let shows = |seed: &u64| failure(bug, *seed, Some(law)).is_some_and(|it| it.law == Some(law));
         let found = (0..SEEDS).find(shows);
-        println!("{law}: {bug}: {found:?} {:?}", hunt(named(bug), 20, 20));
+        println!("{law}: {bug}: {found:?}");
         missed.extend(found.is_none().then_some((law, bug)));
     }
     assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");

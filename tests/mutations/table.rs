@@ -24,7 +24,8 @@ A test that cannot fail proves nothing. So the code contains bugs that can be sw
 ordinary builds contain none of them), and each must be caught by at least one layer of the [tests](testing.md).
 
 * *Simulator*: in how many of so many seeds of 3,000 events the bug was caught; and the first seed, engine and property that caught it. Bugs
-  that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft.
+  that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft. So are bugs that need
+  [several incarnations](testing.md#incarnations).
 * *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
 
 The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
