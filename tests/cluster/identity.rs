@@ -89,7 +89,7 @@ pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: 
 
     two.shutdown().await;
     let two = start::<E>(&network, 2, log(dir.path(), "empty-2"));
-    assert_eq!(numbers(&two).await, Vec::from_iter(101..113), "the remedy works");
+    assert_eq!(numbers(&two).await, (101..113).collect::<Vec<_>>(), "the remedy works");
     assert_eq!(two.cluster_id(), one.cluster_id());
     stop([two, one]).await;
 }
@@ -178,7 +178,7 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
         assert_eq!(execute(&new, session, 1, 100).await, Err(Error::SessionExpired { session }));
     }
     assert_eq!(execute(&new, kept, 1, 8).await, Ok(()), "a session in the backup continues");
-    assert_eq!(numbers(&new).await, Vec::from_iter(0..9));
+    assert_eq!(numbers(&new).await, (0..9).collect::<Vec<_>>());
     new.shutdown().await;
 }
 

@@ -116,7 +116,7 @@ impl<O: Clone> Members<O> {
                 self.store_recorded_since((from, store), as_of, in_force, cx);
             }
             (StoreVerdict::Unknown { as_of }, Relation::SameCluster) => {
-                self.removal.reported_unknown(from, as_of, cx)
+                self.removal.reported_unknown(from, as_of, cx);
             }
             _ => {}
         }
