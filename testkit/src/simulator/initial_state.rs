@@ -1,5 +1,7 @@
 //! Clusters that begin with a state. The initial members store it as a snapshot before they vote, and new members must receive it.
 
+use std::time::Duration;
+
 use consensus_api::{Engine, Time};
 
 use super::strikes::Strike;
@@ -24,5 +26,13 @@ impl<E: Engine> Simulation<E> {
         if self.faults.crash_every_ms > 0 && chance.one_in(2) {
             self.at(Time(chance.below(BOOTSTRAP_NANOS)), Happening::Strike(Strike::EarlyCrash));
         }
+    }
+
+    /// Crashes an initial member for a short time.
+    pub(super) fn crash_early(&mut self, chosen: usize, chance: &mut Random) {
+        if !self.is_bootstrapped() {
+            self.count("crashes during a bootstrap");
+        }
+        self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(chance.below(500)));
     }
 }

@@ -104,12 +104,7 @@ impl<E: Engine> Simulation<E> {
                     self.crash(at, down);
                 }
             }
-            Strike::EarlyCrash => {
-                if !self.is_bootstrapped() {
-                    self.count("crashes during a bootstrap");
-                }
-                self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(chance.below(500)));
-            }
+            Strike::EarlyCrash => self.crash_early(chosen, &mut chance),
             Strike::Partition | Strike::Flap => {
                 let ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
                 let shape = self.network.partition(&ids, &mut chance);
