@@ -70,8 +70,6 @@ mod start;
 mod status;
 mod system_clock;
 
-#[doc(hidden)]
-pub use applier::identity::UNIQUE_SESSION;
 pub use applier::{Applier, PointInTime};
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
@@ -96,6 +94,8 @@ pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
     Start, Tickets,
 };
+#[doc(hidden)]
+pub use reply::UNIQUE_SESSION;
 pub use reply::{Reply, SessionAnswer};
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;

@@ -24,3 +24,8 @@ pub enum SessionAnswer {
     /// The session is closed.
     Closed,
 }
+
+/// The command behind [`SessionOp::Open`](consensus_api::SessionOp::Open) that asks for a session ID that no other cluster gives out.
+/// Versions before 0.1.2 ignore it.
+#[doc(hidden)]
+pub const UNIQUE_SESSION: &[u8] = &[1];

@@ -14,12 +14,8 @@ use crate::cluster_version::ClusterVersion;
 use crate::message::given_state::GivenState;
 use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
+use crate::reply::UNIQUE_SESSION;
 use crate::snapshot_header::SnapshotHeader;
-
-/// The command behind [`SessionOp::Open`](consensus_api::SessionOp::Open) that asks for a session ID that no other cluster gives out.
-/// Versions before 0.1.2 ignore it.
-#[doc(hidden)]
-pub const UNIQUE_SESSION: &[u8] = &[1];
 
 /// Set in the offset of a unique session ID. No position in an entry has this bit.
 const UNIQUE_BIT: u32 = 1 << 31;

@@ -29,13 +29,12 @@ use futures::future::{Either, ready, select};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
-use crate::applier::identity::UNIQUE_SESSION;
 use crate::handle::request::{Request, WithAnswer};
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ReadFn, Written};
 use crate::read_level::ReadLevel;
 use crate::replica::NODE_STOPPED;
-use crate::reply::SessionAnswer;
+use crate::reply::{SessionAnswer, UNIQUE_SESSION};
 
 /// A running node. Cheap to clone; it stops when the last clone is dropped, or at [`shutdown`](Self::shutdown).
 ///

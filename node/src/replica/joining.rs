@@ -1,11 +1,9 @@
 //! How this node becomes a member of one cluster: with which state, and with which cluster ID.
 
-use consensus_api::{
-    ClusterId, Engine, Event, Failure, Index, Membership, NodeId, StartError, StateMachine, StoreId,
-};
+use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
 
-use crate::applier::Applier;
 use crate::cluster_version::ClusterVersion;
+use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
 use crate::origin::initial_state::InitialState;
@@ -15,47 +13,22 @@ use crate::replica::members::handshake::Relation;
 use crate::replica::{ApplyWork, Replica};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Connects this replica with the applier of its node, before any other call. The applier has restored the newest snapshot.
-    /// `keeps_snapshots` says whether the node's storage can keep snapshots.
-    ///
-    /// # Errors
-    /// [`StartError`] when the snapshot or the state machine's data belongs to another cluster than the log, or when the only initial member
-    /// was given a state that it cannot write.
-    pub fn attach<S: StateMachine>(
-        &mut self,
-        applier: &mut Applier<S>,
-        keeps_snapshots: bool,
-    ) -> Result<(), StartError> {
-        let node = self.cx.identity.node;
-        applier
-            .share_origin(&self.cx.origin.shared)
-            .map_err(|Failure(problem)| StartError::Log { node, problem })?;
-        applier.set_initial_members(self.members.removal.members_as_of().1);
-        self.set_machine_version(applier.runs().machine);
-        self.version_agreed(applier.cluster_version());
-        let is_alone = self.engine.membership().voters() == [node];
-        let state = if applier.has_given_state() && !applier.is_labeled() {
-            Some(match applier.given_state(keeps_snapshots) {
-                Ok((state, checksum)) => {
-                    self.members.before_log.set_given(&state, checksum);
-                    state
-                }
-                Err(failure) if keeps_snapshots && is_alone && self.members.is_bootstrapping() => {
-                    return Err(StartError::Log { node, problem: unsaved(&failure.0) });
-                }
-                Err(_) => InitialState::UNWRITABLE,
-            })
-        } else {
-            None
-        };
+    /// The newest committed membership.
+    pub(crate) fn committed_members(&self) -> &Membership {
+        self.members.removal.members_as_of().1
+    }
+
+    /// The state machine has this given state, which nothing has replaced.
+    pub(crate) fn set_given_state(&mut self, state: &InitialState, checksum: Option<GivenState>) {
+        self.members.before_log.set_given(state, checksum);
+    }
+
+    /// Begins to bootstrap a cluster with this state. Without a state, the log's snapshot is not compared.
+    pub(crate) fn bootstrap_with(&mut self, state: Option<InitialState>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
-            let restored = || (!is_alone).then(|| applier.restored_state());
-            bootstrap.state = state.or_else(restored).unwrap_or(bootstrap.state);
-            self.continue_bootstrap();
-        } else if keeps_snapshots && state.is_none_or(|state| state.index > Index::ZERO) {
-            self.guard_first_entry(applier.machine().applied().unwrap_or_default());
+            bootstrap.state = state.unwrap_or(bootstrap.state);
         }
-        Ok(())
+        self.continue_bootstrap();
     }
 
     /// The ID of the cluster. `None` until the node has bootstrapped or joined a cluster, and while a member runs a version before 0.1.2.
@@ -69,7 +42,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Has a snapshot replace entry 1, if the cluster began without an origin and so may have begun with a state. The state machine can
     /// take a snapshot once it has got the entries up to `applied`.
-    fn guard_first_entry(&mut self, applied: Index) {
+    pub(crate) fn guard_first_entry(&mut self, applied: Index) {
         let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
         let has_joined =
             self.engine.membership().members().next().is_some() || self.cx.standing.last > Index::ZERO;
@@ -218,6 +191,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
-fn unsaved(cause: &str) -> String {
+/// The message for an initial state that could not be written as a snapshot.
+pub(crate) fn unsaved(cause: &str) -> String {
     format!("the state that the cluster is to begin with cannot be kept: {cause}")
 }

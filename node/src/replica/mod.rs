@@ -8,7 +8,7 @@ mod applying;
 mod arrivals;
 pub(crate) mod context;
 mod effects;
-mod joining;
+pub(crate) mod joining;
 pub(crate) mod locality;
 pub(crate) mod log;
 pub(crate) mod members;

@@ -22,8 +22,10 @@ pub(crate) enum StoreVerdict {
 impl StoreVerdict {
     /// Whether the sender counts this store as the receiver's.
     pub(crate) fn accepts(self, store: StoreId) -> bool {
-        matches!(self, Self::KnownBy(known) if known == store || known == StoreId::default())
-            || mutated("node/another-disk-takes-part") && matches!(self, Self::KnownBy(_))
+        let Self::KnownBy(known) = self else { return false };
+        let mut is_known = known == store || known == StoreId::default();
+        is_known |= mutated("node/another-disk-takes-part");
+        is_known
     }
 }
 

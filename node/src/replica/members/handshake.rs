@@ -93,8 +93,8 @@ impl<O: Clone> Members<O> {
         }
         let own = self.hello(cx);
         let mut relation = relation(&own, hello.as_ref(), Acquaintance::of(verdict, cx.identity.store));
-        if relation == Relation::OtherCluster && mutated("node/any-cluster-id") {
-            relation = Relation::SameCluster;
+        if mutated("node/any-cluster-id") {
+            relation = if relation == Relation::Undecided { relation } else { Relation::SameCluster };
         }
         let other = hello.and_then(|hello| hello.origin);
         let is_news = relation != Relation::Undecided

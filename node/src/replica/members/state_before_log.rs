@@ -56,7 +56,9 @@ impl StateBeforeLog {
         // An initial member may have been upgraded to a program that can write its state.
         let is_unknown =
             initial == InitialState::UNWRITABLE && self.initial_members.contains(cx.identity.node);
-        if given == initial.content || is_unknown || mutated("node/any-given-state") {
+        let mut is_same = given == initial.content || is_unknown;
+        is_same |= mutated("node/any-given-state");
+        if is_same {
             return Ok(());
         }
         Err(if initial == InitialState::BLANK {

@@ -28,9 +28,12 @@ impl<O: Clone> Bootstrap<O> {
 
     /// The initial members that have another state than this node. `checksum` is that of this node's state.
     pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
+        if mutated("node/any-initial-state") {
+            return Vec::new();
+        }
         let state_in = |hello: Hello| hello.initial.or_else(|| hello.origin?.initial);
         let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello.and_then(state_in) {
-            Some(other) => !self.state.matches(&other) && !mutated("node/any-initial-state"),
+            Some(other) => !self.state.matches(&other),
             None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
         };
         let answers = self.met.iter().map(|(member, met)| (*member, met.hello));

@@ -1,0 +1,46 @@
+//! The canonical form of a serde snapshot, which initial members compare.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use proptest::prelude::*;
+use quorate_consensus_api::{SerdeSnapshot, Snapshot};
+use serde::Serialize;
+
+fn digest<T: Serialize + Clone + Send + 'static>(state: &T) -> Vec<u8> {
+    let mut digest = Vec::new();
+    SerdeSnapshot(state.clone()).write_canonical(&mut digest).unwrap();
+    digest
+}
+
+type Nested = (Vec<Option<u8>>, BTreeMap<u8, Vec<u8>>, String);
+
+#[test]
+fn digest_of_hash_collections_in_any_order_is_equal() {
+    let state = || {
+        let set = || (0..100).collect::<HashSet<u32>>();
+        (Box::new(set()), (0..100).map(|key| (key, set())).collect::<HashMap<u32, _>>())
+    };
+    assert_eq!(digest(&state()), digest(&state()));
+}
+
+#[test]
+fn digest_of_the_same_bytes_in_another_order_differs() {
+    let accounts = |alice, bob| digest(&HashMap::from([("alice", alice), ("bob", bob)]));
+    assert_ne!(accounts(7, 5), accounts(5, 7));
+    assert_ne!(digest(&vec![1, 2]), digest(&vec![2, 1]));
+    let sets = |first, second| digest(&vec![HashSet::from([first]), HashSet::from([second])]);
+    assert_ne!(sets(1, 2), sets(2, 1));
+}
+
+fn small() -> impl Strategy<Value = Nested> {
+    let bytes = prop::collection::vec(0..2_u8, 0..2);
+    let options = prop::collection::vec(prop::option::of(0..2_u8), 0..3);
+    (options, prop::collection::btree_map(0..2_u8, bytes, 0..2), "a?")
+}
+
+proptest! {
+    #[test]
+    fn digests_are_equal_exactly_when_values_are_equal(one in small(), other in small()) {
+        prop_assert_eq!(digest(&one) == digest(&other), one == other);
+    }
+}
