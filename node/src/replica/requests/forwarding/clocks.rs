@@ -93,8 +93,8 @@ impl Clocks {
     fn ask(&mut self, members: &Membership, cx: &mut Context) {
         let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
         self.asked_for = cx.standing.generation;
-        let mut others = members.voters().iter().copied().filter(|voter| *voter != node).peekable();
-        let is_over = self.keeper.is_settled(cx.now) || others.peek().is_none();
+        let others = members.voters().iter().copied().filter(|voter| *voter != node);
+        let is_over = self.keeper.is_settled(cx.now) || self.keeper.has_prompt_reports(others.clone());
         self.ask_at = cx.now + cx.options.timing.heartbeat * if is_over { ASKED_EVERY } else { 1 };
         for voter in others {
             cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));

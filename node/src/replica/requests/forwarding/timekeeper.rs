@@ -72,6 +72,8 @@ fn micros(time: Time) -> i64 {
 struct ClockOffsets {
     wall: Option<Offset>,
     log: Option<Offset>,
+    /// The answer came without delay, so the offsets are accurate.
+    is_prompt: bool,
 }
 
 /// What time it is in the log, by the clocks of all voters. See the top of this file.
@@ -123,8 +125,8 @@ impl Timekeeper {
         };
         self.has_news |= !self.is_settled(now);
         let offset = |shown| Offset::of(shown, then);
-        self.others
-            .insert(from, ClockOffsets { wall: reading.wall.map(offset), log: reading.log.map(offset) });
+        let (wall, log) = (reading.wall.map(offset), reading.log.map(offset));
+        self.others.insert(from, ClockOffsets { wall, log, is_prompt: took <= PROMPT });
     }
 
     /// The log or a snapshot holds an entry of that time.
@@ -200,6 +202,11 @@ impl Timekeeper {
     /// Whether log time is known: the other voters were heard, or had time to answer.
     pub(crate) fn is_known(&self, now: Time) -> bool {
         self.has_heard_enough || self.is_settled(now)
+    }
+
+    /// Whether another report of these voters would add nothing yet: each has answered without delay.
+    pub(crate) fn has_prompt_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
+        voters.all(|voter| self.others.get(voter).is_some_and(|report| report.is_prompt))
     }
 
     /// Whether log time has settled, and is only corrected from now on.
