@@ -93,7 +93,7 @@ pub(crate) async fn state_that_cannot_be_restored_is_a_problem_until_a_snapshot_
     );
     node.propose(Command::Clear).await.unwrap();
     node.take_snapshot().await.unwrap();
-    let mended = status.wait_for(|status| status.snapshot > Index::ZERO).await.unwrap().clone();
-    assert_eq!(mended.snapshot_failure(), None);
+    let recovered = status.wait_for(|status| status.snapshot > Index::ZERO).await.unwrap().clone();
+    assert_eq!(recovered.snapshot_failure(), None);
     node.shutdown().await;
 }

@@ -81,7 +81,7 @@ impl AdminRequests {
         }
     }
 
-    /// Whether an admin request of this node is under way, or this leader is checking the quorum for a request.
+    /// Whether an admin request of this node is in progress, or this leader is checking the quorum for a request.
     pub(crate) fn is_busy(&self) -> bool {
         self.handing_over || !self.waiting.is_empty() || !self.checks.is_empty()
     }
