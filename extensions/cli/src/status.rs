@@ -76,8 +76,7 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     answered.sort_by_key(|(status, readiness)| Reverse(knows(status, readiness.is_ok())));
     let Some((_, readiness)) = answered.first() else { return Err(silent.join("\n")) };
     if !options.json {
-        let mut text = options.text_in_group(&describe(&answered, &options.program()));
-        text += &cluster_ids(seen);
+        let mut text = options.text_in_group(&describe(&answered, cluster_ids(seen), &options.program()));
         if !silent.is_empty() {
             text.push('\n');
         }
@@ -89,7 +88,7 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
 }
 
 /// The cluster ID of the nodes that have one. If the IDs differ, each ID is followed by its endpoints.
-fn cluster_ids(seen: &[Seen<'_>]) -> String {
+fn cluster_ids(seen: &[Seen<'_>]) -> Option<String> {
     let mut endpoints: BTreeMap<ClusterId, Vec<&str>> = BTreeMap::new();
     for seen in seen {
         seen.cluster_id.into_iter().for_each(|id| endpoints.entry(id).or_default().push(seen.endpoint));
@@ -102,7 +101,7 @@ fn cluster_ids(seen: &[Seen<'_>]) -> String {
         ),
     });
     let lines: Vec<String> = lines.collect();
-    if lines.is_empty() { String::new() } else { format!("\n{}\n", lines.join("\n")) }
+    (!lines.is_empty()).then(|| lines.join("\n") + "\n")
 }
 
 /// What is wrong with an endpoint, which the error may name already.
@@ -117,7 +116,11 @@ fn knows(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
 }
 
 /// The cluster as the first of these nodes sees it, and what is wrong with any. Remedies begin with `program`.
-fn describe(answered: &[(&Status, &Result<Duration, String>)], program: &str) -> String {
+fn describe(
+    answered: &[(&Status, &Result<Duration, String>)],
+    cluster_ids: Option<String>,
+    program: &str,
+) -> String {
     let Some((best, _)) = answered.first() else { return String::new() };
     let (mut found, mut known) = (Vec::new(), BTreeSet::new());
     for (status, readiness) in answered {
@@ -141,6 +144,7 @@ fn describe(answered: &[(&Status, &Result<Duration, String>)], program: &str) ->
         let remedies: Vec<_> = problem.remedies.iter().map(remedy).collect();
         format!("{}\n{}", printable(&problem.text), table(&remedies, 2))
     }));
+    parts.extend(cluster_ids);
     parts.extend(warnings(best));
     parts.join("\n")
 }
