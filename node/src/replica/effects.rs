@@ -140,7 +140,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.buffers.own_entries.push(OwnEntries { message: outgoing.message, attachment });
         } else if self.members.lacks_handshake(to, self.engine.membership(), &self.cx) {
             self.members.query_store(to, &mut self.cx);
-        } else if first > Index(1) || !self.needs_a_snapshot(to) {
+        } else if first == Index(1) && self.needs_a_snapshot(to) {
+            self.apply.queue.replace_first_entry();
+        } else {
             self.record_assertion(to, &outgoing.message);
             self.cx.send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
         }

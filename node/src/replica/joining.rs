@@ -40,14 +40,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.origin.shared.clone()
     }
 
-    /// Has a snapshot replace entry 1, if the cluster began without an origin and so may have begun with a state. The state machine can
+    /// Withholds entry 1 from new members, if the cluster began without an origin and so may have begun with a state. The state machine can
     /// take a snapshot once it has got the entries up to `applied`.
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
         let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
         let has_joined =
             self.engine.membership().members().next().is_some() || self.cx.standing.last > Index::ZERO;
         if !is_described && has_joined && self.log.compacted == Index::ZERO {
-            self.apply.queue.replace_first_entry(applied);
+            self.apply.queue.guard_first_entry(applied);
         }
     }
 

@@ -8,7 +8,6 @@ use consensus_api::{
 use crate::options::Options;
 use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
-use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
 use crate::replica::members::Members;
@@ -99,27 +98,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             effects,
         };
         notes.into_iter().for_each(|note| replica.note(note));
-        if let Some(mark) = snapshot {
-            replica.continue_from(mark, marked);
+        if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
+            // The snapshot was complete, but the node stopped before the log recorded it.
+            replica.step(Event::SnapshotReceived { from: node, mark });
+            replica.out.apply.clear(); // the state machine holds it already
         }
         replica.step(Event::Applied(restored));
         replica.store_origin();
         Ok(replica)
-    }
-
-    /// Adapts the log to the newest snapshot. `marked` is the last entry in a snapshot according to the log.
-    fn continue_from(&mut self, mark: SnapshotMark, marked: Index) {
-        if mark.index > marked {
-            // The snapshot was complete, but the node stopped before the log recorded it.
-            self.step(Event::SnapshotReceived { from: self.cx.identity.node, mark: mark.clone() });
-            self.out.apply.clear(); // the state machine holds it already
-        }
-        // A cluster that began without an origin may have a state that is in the snapshot and in no entry.
-        let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
-        let covers_first_entry = (Index(1)..=self.cx.standing.commit).contains(&mark.index);
-        if !is_described && covers_first_entry && self.log.compacted == Index::ZERO {
-            self.step(Event::SnapshotTaken { mark, keep_from: SECOND_ENTRY });
-        }
     }
 }
 

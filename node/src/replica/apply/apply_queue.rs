@@ -50,6 +50,8 @@ pub(crate) struct ApplyQueue {
 enum FirstSnapshot {
     /// It has replaced the first entry, or the cluster began without a state.
     Unneeded,
+    /// No new member has needed it yet. The state machine can take it once it has got this entry.
+    Deferred(Index),
     /// It is taken as soon as the state machine has got this entry.
     DueAfter(Index),
     /// It is being taken. If that fails, the next snapshot follows the policy.
@@ -57,7 +59,7 @@ enum FirstSnapshot {
 }
 
 /// Behind the first snapshot the log keeps nothing before this. A member without a log is then sent the snapshot.
-pub(crate) const SECOND_ENTRY: Index = Index(2);
+const SECOND_ENTRY: Index = Index(2);
 
 /// When the log is compacted, and how far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -265,9 +267,16 @@ impl ApplyQueue {
         self.first_snapshot != FirstSnapshot::Unneeded
     }
 
-    /// Has a snapshot replace entry 1, whatever the policy says, as soon as the state machine has got entry `after`.
-    pub(crate) fn replace_first_entry(&mut self, after: Index) {
-        self.first_snapshot = FirstSnapshot::DueAfter(after.max(Index(1)));
+    /// The state may hold data that is in no entry. The state machine can take a snapshot once it has got entry `after`.
+    pub(crate) fn guard_first_entry(&mut self, after: Index) {
+        self.first_snapshot = FirstSnapshot::Deferred(after.max(Index(1)));
+    }
+
+    /// A new member needs that state: a snapshot replaces entry 1, whatever the policy says.
+    pub(crate) const fn replace_first_entry(&mut self) {
+        if let FirstSnapshot::Deferred(after) = self.first_snapshot {
+            self.first_snapshot = FirstSnapshot::DueAfter(after);
+        }
     }
 
     /// Whether a snapshot is due. It then counts as being taken.
@@ -297,7 +306,9 @@ impl ApplyQueue {
         let tail = self.tail_from(index, needed);
         match std::mem::replace(&mut self.first_snapshot, FirstSnapshot::Unneeded) {
             FirstSnapshot::Unneeded => tail,
-            FirstSnapshot::DueAfter(_) | FirstSnapshot::Begun => tail.max(SECOND_ENTRY),
+            FirstSnapshot::Deferred(_) | FirstSnapshot::DueAfter(_) | FirstSnapshot::Begun => {
+                tail.max(SECOND_ENTRY)
+            }
         }
     }
 

@@ -52,7 +52,7 @@ impl<O> Members<O> {
             peers: transport_peers(options, outline),
             stores: StoreGuard::new(is_substitute),
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
-            before_log: StateBeforeLog::recover(snapshot, outline.snapshot.as_ref()),
+            before_log: StateBeforeLog::recover(snapshot, outline),
             handshakes: Handshakes::default(),
             bootstrap,
             versions: Versions::new(),

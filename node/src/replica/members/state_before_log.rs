@@ -3,11 +3,11 @@
 //! A cluster that begins with a state has no entry 1: its log begins behind a snapshot. Entry 1 exists in 2 cases:
 //!
 //! * The cluster began blank, or its storage keeps no snapshots. The origin has the digest of the state, and each replica compares its own.
-//! * The cluster began with a member of a version before 0.1.2, and may have begun with a state. A member takes a snapshot as soon as it
-//!   can and removes entry 1. Until then it sends entry 1 only to initial members.
+//! * The cluster began with a member of a version before 0.1.2, and may have begun with a state. A member sends entry 1 only to initial
+//!   members. When another member needs that entry, the sender takes a snapshot and removes the entry.
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Index, Membership, NodeId, SnapshotMark};
+use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
 
 use crate::message::given_state::GivenState;
 use crate::message::peer_message::PeerMessage;
@@ -18,17 +18,22 @@ use crate::replica::context::Context;
 pub(crate) struct StateBeforeLog {
     /// The digest and the checksum of the state that this node was given, unless a snapshot or its own disk has replaced that state.
     given: Option<([u8; 16], Option<GivenState>)>,
-    /// The initial members with their stores, if this node is an initial member and has no snapshot of an entry.
+    /// The initial members with their stores, if the log still shows them.
     initial_members: Membership,
     /// The state is stored as the snapshot of entry 0, as versions before 0.1.2 store it.
     pub(crate) is_saved: bool,
 }
 
 impl StateBeforeLog {
-    pub(crate) fn recover(snapshot: Option<&SnapshotMark>, begins: Option<&SnapshotMark>) -> Self {
-        let is_first = |mark: &&SnapshotMark| mark.index == Index::ZERO;
-        let initial_members = begins.filter(is_first).map(|mark| mark.membership.clone()).unwrap_or_default();
-        Self { given: None, initial_members, is_saved: snapshot.as_ref().is_some_and(is_first) }
+    pub(crate) fn recover(snapshot: Option<&SnapshotMark>, log: &LogSummary) -> Self {
+        let is_unchanged = log.compacted == Index::ZERO && log.memberships().is_empty();
+        let begins = log.snapshot.as_ref().filter(|mark| mark.index == Index::ZERO || is_unchanged);
+        let initial_members = begins.map(|mark| mark.membership.clone()).unwrap_or_default();
+        Self {
+            given: None,
+            initial_members,
+            is_saved: snapshot.is_some_and(|mark| mark.index == Index::ZERO),
+        }
     }
 
     pub(crate) fn set_given(&mut self, state: &InitialState, checksum: Option<GivenState>) {

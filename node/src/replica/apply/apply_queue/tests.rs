@@ -113,7 +113,8 @@ fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snaps
 #[test]
 fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_is_not_tried_without_end() {
     let mut queue = queue(CompactionPolicy::default(), usize::MAX, Index::ZERO);
-    queue.replace_first_entry(Index::ZERO);
+    queue.guard_first_entry(Index::ZERO);
+    queue.replace_first_entry();
     assert!(!queue.snapshot_due(), "there is nothing but that state");
     queue.hand_over(60, DURABLE);
     assert!(queue.snapshot_due());
@@ -126,7 +127,18 @@ fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_i
         "the first entry goes, and the usual tail stays"
     );
     assert!(!queue.lacks_first_snapshot());
-    queue.replace_first_entry(Index::ZERO);
+    queue.guard_first_entry(Index::ZERO);
+    queue.replace_first_entry();
     queue.skip_to(Index(90));
     assert!(!queue.snapshot_due() && !queue.lacks_first_snapshot(), "another's snapshot has it");
+}
+
+#[test]
+fn first_snapshot_without_a_new_member_is_not_due() {
+    let mut queue = queue(CompactionPolicy::default(), usize::MAX, Index::ZERO);
+    queue.guard_first_entry(Index::ZERO);
+    queue.hand_over(60, DURABLE);
+    assert!(queue.lacks_first_snapshot() && !queue.snapshot_due());
+    queue.replace_first_entry();
+    assert!(queue.snapshot_due());
 }
