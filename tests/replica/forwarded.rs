@@ -10,7 +10,7 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::trio::{STEP, Trio};
+use crate::trio::{STEP, Trio, WORD};
 
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
@@ -200,4 +200,27 @@ pub(crate) fn what_a_removed_member_forwards_is_refused<E: Engine>() {
     });
     assert!(refused > 0, "{}: {:?}", E::NAME, trio.failure(7));
     assert_eq!(effects(&trio, 7).0, [0; 3], "{}", E::NAME);
+}
+
+/// The leader drops the other messages of a store that has not passed the handshake.
+pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::led();
+    trio.start_fourth(false);
+    trio.ask(leader, AdminRequest::AddLearner { node: NodeId(4), address: "there:4".to_owned() });
+    for _ in 0..1000 {
+        if trio.replica(4).cluster_id().is_some() {
+            break;
+        }
+        trio.now = trio.now + Duration::from_millis(1);
+        trio.round();
+    }
+    let lost = trio.with_copies(WORD, 0, |trio| {
+        trio.pass_until(|trio| trio.leader_of(4) == leader);
+        trio.propose(4, 7);
+        trio.pass(5 * STEP);
+    });
+    assert!(lost > 0 && !trio.is_answered(7));
+    trio.pass(LONG);
+    assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
+    assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
 }

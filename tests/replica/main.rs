@@ -64,6 +64,7 @@ tests::on_every_engine! { tests::mount:
         a_leader_that_is_heard_again_is_forwarded_to needs Leader,
         what_is_written_on_a_member_that_is_removed_ends_soon needs MembershipChange,
         what_a_removed_member_forwards_is_refused needs MembershipChange,
+        proposal_that_overtakes_the_handshake_is_retried needs MembershipChange,
     }
     leadership {
         a_leader_hands_over_before_it_stops needs LeadershipTransfer,

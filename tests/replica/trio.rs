@@ -49,7 +49,8 @@ pub(crate) struct Trio<E: Engine> {
 }
 
 const INTRODUCTION: u8 = 10;
-const WORD: u8 = 11;
+/// The first byte of a verdict on a store, and of a hello.
+pub(crate) const WORD: u8 = 11;
 const KNOWN_BY: u8 = 2;
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 

@@ -7,11 +7,12 @@ use consensus_api::{
 
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
-use crate::message::peer_message::PeerMessage;
+use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
 use crate::replica::proposing::read_event;
+use crate::replica::requests::forwarding::refuse;
 use crate::replica::snapshot_transfer;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -107,6 +108,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             message => {
                 if !message.is_discovery() {
                     self.members.query_store(from, cx);
+                }
+                if let PeerMessage::Forward { generation } = message
+                    && in_force.contains(from)
+                    && in_force.store(from).is_none()
+                {
+                    return self.refuse_forwarded(generation, from, attachment);
                 }
                 // Versions before 0.1.2 may answer no handshake, and have to learn that their disk is refused.
                 let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
@@ -250,6 +257,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.take_forwarded(generation, from, entry);
             }
             self.buffers.entries = entries;
+        }
+    }
+
+    /// Refuses the proposals of a new member that overtook its handshake. The member sends a proposal again only after a refusal.
+    fn refuse_forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
+        // An earlier incarnation of this node may have taken a copy of the frame.
+        if !self.cx.has_led(generation) {
+            return;
+        }
+        for Entry { proposal, .. } in self.decode(from, attachment).unwrap_or_default() {
+            if proposal.node == from && self.requests.forwarding.is_new(proposal, self.engine.membership()) {
+                refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
+            }
         }
     }
 
