@@ -8,7 +8,7 @@ use serde::Serialize;
 
 fn digest<T: Serialize + Clone + Send + 'static>(state: &T) -> Vec<u8> {
     let mut digest = Vec::new();
-    SerdeSnapshot(state.clone()).write_canonical(&mut digest).unwrap();
+    SerdeSnapshot(state.clone()).write_canonical(&mut digest).expect("the state can be serialized");
     digest
 }
 

@@ -13,7 +13,6 @@ use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
 use crate::replica::proposing::read_event;
 use crate::replica::requests::forwarding::refuse;
-use crate::replica::snapshot_transfer;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Takes what the transport reports.
@@ -205,7 +204,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::Chunk { mark, total, offset } => {
                 let chunk = Chunk { mark, total, offset, bytes: attachment.into_bytes() };
-                snapshot_transfer::receive((from, store), chunk, self.log.commit, cx);
+                self.transfers.receive((from, store), chunk, self.log.commit, cx);
             }
             PeerMessage::ChunkTaken { index, offset } => self.chunk_taken(from, index, offset),
             PeerMessage::SnapshotDelegated { to, least } => self.snapshot_delegated(from, to, least),

@@ -63,6 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(op) = self.cx.origin.next_write() {
             self.effects.write(op);
             self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+            self.transfers.await_origin(self.log.writes.last_queued());
         }
     }
 

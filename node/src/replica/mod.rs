@@ -131,6 +131,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.writes.durable(seq);
         self.log.disk_silent_since = now;
         self.release_held();
+        self.transfers.durable(seq, self.log.commit, &mut self.cx);
         self.step(Event::Durable(seq));
     }
 

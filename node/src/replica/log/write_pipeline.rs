@@ -102,6 +102,11 @@ impl<M> WritePipeline<M> {
         }
     }
 
+    /// The number of the newest write.
+    pub const fn last_queued(&self) -> WriteSeq {
+        self.queued_seq
+    }
+
     /// Whether all writes up to that number are durable.
     pub fn is_durable(&self, seq: WriteSeq) -> bool {
         seq <= self.durable

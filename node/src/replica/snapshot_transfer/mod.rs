@@ -5,7 +5,7 @@ pub(crate) mod sending;
 
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, StoreId};
+use consensus_api::{Index, NodeId, StoreId, WriteSeq};
 
 use self::delegation::Delegations;
 use self::sending::{Ended, Transfers};
@@ -18,11 +18,60 @@ use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 pub(crate) struct SnapshotTransfers {
     pub(crate) sending: Transfers,
     pub(crate) delegations: Delegations,
+    origin_write: Option<Box<OriginWrite>>,
+}
+
+/// The write of the cluster ID to the log, while it is in flight.
+#[derive(Debug)]
+struct OriginWrite {
+    seq: WriteSeq,
+    /// The newest piece of a snapshot that waits for the write.
+    waiting: Option<ChunkWrite>,
 }
 
 impl SnapshotTransfers {
     pub(crate) fn new(retry_after: Duration) -> Self {
-        Self { sending: Transfers::new(retry_after * 2), delegations: Delegations::new(retry_after * 4) }
+        Self {
+            sending: Transfers::new(retry_after * 2),
+            delegations: Delegations::new(retry_after * 4),
+            origin_write: None,
+        }
+    }
+
+    /// This write stores the cluster ID, and received snapshots wait for it. The snapshot of a backup has no cluster ID, so a node that
+    /// stored only that snapshot would be refused after a crash.
+    pub(crate) fn await_origin(&mut self, seq: WriteSeq) {
+        self.origin_write = Some(Box::new(OriginWrite { seq, waiting: None }));
+    }
+
+    /// All writes up to `seq` are durable.
+    pub(crate) fn durable(&mut self, seq: WriteSeq, commit: Index, cx: &mut Context) {
+        if let Some(waiting) =
+            self.origin_write.take_if(|write| write.seq <= seq).and_then(|write| write.waiting)
+        {
+            self.receive((waiting.from, waiting.store), waiting.chunk, commit, cx);
+        }
+    }
+
+    /// A peer sends a piece of a snapshot to this node, whose log is committed up to `commit`.
+    pub(crate) fn receive(
+        &mut self,
+        (from, store): (NodeId, StoreId),
+        chunk: Chunk,
+        commit: Index,
+        cx: &mut Context,
+    ) {
+        let (index, total) = (chunk.mark.index, chunk.total);
+        if index <= commit {
+            // Already there: the answer ends the transfer.
+            cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
+        } else if chunk.bytes.is_empty() || chunk.offset >= total {
+            cx.note(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
+        } else if let Some(write) = &mut self.origin_write {
+            write.waiting = Some(ChunkWrite { from, store, chunk });
+        } else {
+            cx.actions.push(Action::WriteChunk(ChunkWrite { from, store, chunk }));
+        }
     }
 
     pub(crate) fn are_none(&self) -> bool {
@@ -132,27 +181,31 @@ impl SnapshotTransfers {
     }
 }
 
-/// A peer sends a piece of a snapshot to this node, whose log is committed up to `commit`.
-pub(crate) fn receive((from, store): (NodeId, StoreId), chunk: Chunk, commit: Index, cx: &mut Context) {
-    let (index, total) = (chunk.mark.index, chunk.total);
-    if index <= commit {
-        // Already there: the answer ends the transfer.
-        cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
-    } else if chunk.bytes.is_empty() || chunk.offset >= total {
-        cx.note(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
-    } else {
-        cx.actions.push(Action::WriteChunk(ChunkWrite { from, store, chunk }));
-    }
-}
-
 fn read(piece: Option<ChunkRead>, cx: &mut Context) {
     cx.actions.extend(piece.map(Action::ReadChunk));
 }
 
 #[cfg(test)]
 mod tests {
+    use consensus_api::{Generation, Membership, SnapshotMark};
+
     use super::*;
     use crate::replica::context::tests::context;
+
+    #[test]
+    fn piece_that_arrives_before_the_cluster_id_is_durable_waits() {
+        let (mut cx, from, store) = (context(1), NodeId(2), StoreId(2));
+        let mark =
+            SnapshotMark { index: Index(9), generation: Generation::ZERO, membership: Membership::default() };
+        let chunk = Chunk { mark, total: 1, offset: 0, bytes: vec![0].into() };
+        let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
+        transfers.await_origin(WriteSeq(2));
+        transfers.receive((from, store), chunk.clone(), Index::ZERO, &mut cx);
+        transfers.durable(WriteSeq(1), Index::ZERO, &mut cx);
+        assert!(cx.actions.is_empty());
+        transfers.durable(WriteSeq(2), Index::ZERO, &mut cx);
+        assert_eq!(cx.actions, [Action::WriteChunk(ChunkWrite { from, store, chunk })]);
+    }
 
     #[test]
     fn the_leader_sends_a_snapshot_itself_if_its_follower_cannot() {
