@@ -160,7 +160,7 @@ def write_directory(program, directory, engine):
         call(port, "Auth/UserGrantRole", {1: "root", 2: "root"})
         call(port, "Auth/AuthEnable", {})
 
-    with reserved(addresses), Processes() as processes, tempfile.TemporaryDirectory() as scratch:
+    with reserved(addresses), tempfile.TemporaryDirectory() as scratch, Processes() as processes:
         members, expected = Members(processes, program, directory / "cluster", engine, addresses), {}
         if engine == "multi-paxos":
             with alone(processes, program, Path(scratch), engine) as source:
@@ -197,7 +197,7 @@ def open_directory(program, directory, expected):
 
 def flags(program):
     """Starts a member with every flag that was accepted, in each spelling."""
-    with Processes() as processes, tempfile.TemporaryDirectory(prefix="released-") as directory:
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         client, peer, metrics = free_ports(3)
         data, secret, peer_url = Path(directory) / "data", Path(directory) / "secret", f"https://node-1.released.quorate:{peer}"
         secret.write_text("known to all members of this check\n")

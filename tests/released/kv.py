@@ -65,7 +65,7 @@ def say(kv, *words, lines=None):
 
 def members(kv, commands):
     """Every flag of `kv node` and `kv join`, `kv admin` and `kv client`, in the old spelling, and each command."""
-    with Processes() as processes, tempfile.TemporaryDirectory(prefix="released-") as folder:
+    with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         credentials, secret = CERTIFICATES, Path(folder) / "secret"
         secret.write_text("known to all members of this check\n")
         cluster = Cluster(processes, kv, folder, [
@@ -96,7 +96,7 @@ def members(kv, commands):
 
 def by_itself(kv):
     """The flags of `kv` without a subcommand, and of `kv unsafely-recover`."""
-    with Processes() as processes, tempfile.TemporaryDirectory(prefix="released-") as folder:
+    with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         data, port = Path(folder) / "data", free_ports(6, in_a_row=True)[0]
         three = processes.start(kv, "--data", data, "--port", port, "--sessions-port", port + 3, "--cluster", "old",
                                 "--engine", "multi-paxos", "--election-timeout-ms", 1000)

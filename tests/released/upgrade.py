@@ -164,7 +164,7 @@ def upgrade_members(cluster, load, old_kv, is_upgraded, has_leader):
 def rolling(old_kv, new_kv, engine, bootstrap):
     """No acknowledged write is lost or doubled. A member that is added afterwards has them all."""
     has_leader = engine != "paxos"  # without a leader the members are fixed, too
-    with Processes() as processes, tempfile.TemporaryDirectory(prefix="released-") as directory:
+    with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         cluster = Cluster(processes, new_kv, directory, ["--engine", engine], ids=(*MEMBERS, 4), joins=(4,))
         for id in MEMBERS:
             cluster.start(id, kv=new_kv if id in BOOTSTRAPS[bootstrap] else old_kv)
