@@ -1,10 +1,8 @@
-//! The one list of engines that tests are mounted from, what an engine cannot do by nature, and the features that a
-//! program is to be built with to run on the same engine as the test that starts it.
+//! The list of engines on which tests are mounted, and the capabilities that a test may need.
 //!
-//! Suites that start programs or sockets by the dozen, and those of what operators see, are not mounted: they run on
-//! `DefaultEngine`. `.ci/run` builds them once per engine.
+//! Suites that start many programs or sockets are not mounted. They run on the [`selected`](crate::selected) engine.
 
-use quorate::{Capabilities, Engine};
+use quorate::{Capabilities, Engine, EngineName};
 
 /// Calls a macro once per engine that is compiled in, with a name, the type, and what follows the colon.
 #[macro_export]
@@ -104,12 +102,16 @@ const SKIPS: &str = include_str!("skips.txt");
 /// Whether the engine can take the test, or that part of one. Prints which engine it is, and what is skipped; and checks
 /// that exactly that is on the golden list.
 pub fn can_take<E: Engine>(test: &str, needs: Needs) -> bool {
-    let lack = needs.lack(E::CAPABILITIES);
+    is_capable(E::NAME, E::CAPABILITIES, test, needs)
+}
+
+pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &str, needs: Needs) -> bool {
+    let lack = needs.lack(capabilities);
     match lack {
-        None => println!("engine {}", E::NAME),
-        Some(lack) => println!("engine {}: {test} is skipped: {lack}", E::NAME),
+        None => println!("engine {engine}"),
+        Some(lack) => println!("engine {engine}: {test} is skipped: {lack}"),
     }
-    let skipped = format!("{}, {}: {test}: ", suite(), E::NAME);
+    let skipped = format!("{}, {engine}: {test}: ", suite());
     let listed = SKIPS.lines().find_map(|line| line.strip_prefix(&skipped));
     assert_eq!(lack, listed, "{skipped}tests/skips.txt says otherwise");
     lack.is_none()
@@ -120,23 +122,4 @@ fn suite() -> String {
     let program = std::env::current_exe().expect("a running program has a path");
     let name = program.file_stem().unwrap_or_default().to_string_lossy();
     name.rsplit_once('-').map_or_else(|| name.to_string(), |(name, _)| name.to_owned())
-}
-
-/// Arguments for cargo: the features that this test was built with.
-pub fn same_features() -> Vec<&'static str> {
-    let enabled = [
-        ("raft", cfg!(feature = "raft")),
-        ("multi-paxos", cfg!(feature = "multi-paxos")),
-        ("paxos", cfg!(feature = "paxos")),
-        ("tcp", cfg!(feature = "tcp")),
-        ("file", cfg!(feature = "file")),
-        ("client", cfg!(feature = "client")),
-        ("tls", cfg!(feature = "tls")),
-        ("metrics", cfg!(feature = "metrics")),
-    ];
-    let mut arguments = vec!["--no-default-features"];
-    for (feature, _) in enabled.into_iter().filter(|(_, enabled)| *enabled) {
-        arguments.extend(["--features", feature]);
-    }
-    arguments
 }

@@ -13,6 +13,8 @@ pub mod ports;
 pub mod process;
 pub mod programs;
 pub mod proxy;
+#[cfg(feature = "__engine")]
+pub mod selected;
 pub mod sum;
 pub mod watched;
 

@@ -1,9 +1,11 @@
-//! Nodes on a local network, ready to start. Their logs are in memory unless the test gives them another.
+//! Nodes on a local network, ready to start. By default they run the selected engine, and their logs are in memory.
 
 use quorate::{AutoEngine, Builder, LocalNetwork, LocalTransport, MemoryLog, Node, StateMachine};
 
+use crate::selected::Selected;
+
 /// A node that a test may still give an engine, a log, a clock or options.
-pub type LocalNode<S> = Builder<S, AutoEngine, AutoEngine, MemoryLog, LocalTransport>;
+pub type LocalNode<S> = Builder<S, AutoEngine, Selected, MemoryLog, LocalTransport>;
 
 /// A node of a cluster with these initial members. If it is none of them, it waits to be added.
 pub fn local_node<S: StateMachine>(
@@ -13,11 +15,18 @@ pub fn local_node<S: StateMachine>(
     members: &[u64],
     machine: S,
 ) -> LocalNode<S> {
-    let node = Node::builder(cluster, id, members.to_vec(), machine).storage(MemoryLog::new());
+    let node = Node::builder(cluster, id, members.to_vec(), machine).engine().storage(MemoryLog::new());
     if members.contains(&id) { node } else { node.join() }.transport(network.transport(id))
 }
 
 /// A node that is a cluster by itself.
 pub fn lone_node<S: StateMachine>(cluster: &str, machine: S) -> LocalNode<S> {
     local_node(&LocalNetwork::new(), cluster, 1, &[1], machine)
+}
+
+/// Starts a cluster of 3 nodes on the selected engine.
+pub fn three_nodes<S: StateMachine>(machine: impl Fn() -> S) -> [Node<S>; 3] {
+    let network = LocalNetwork::new();
+    [1, 2, 3]
+        .map(|id| local_node(&network, "local", id, &[1, 2, 3], machine()).start().expect("the node starts"))
 }

@@ -1,24 +1,50 @@
 //! Ports for servers that tests start, stop and start again.
+//!
+//! Tests run in many processes at once. Each process reserves blocks of ports, so that no other test takes a port while
+//! its server is down.
 
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
-/// Below the range that the system takes ports for outgoing connections from: a port that is free for a moment, because
-/// its server restarts, is not taken by another connection.
-const FIRST: u16 = 10_000;
-const COUNT: u16 = 20_000;
+/// These ports are below the range from which the system takes the ports of outgoing connections.
+const PORTS: Range<u16> = 10_000..30_000;
+const BLOCK_LEN: u16 = 50;
 
-/// Free ports, all different, and different for each call.
-pub fn free_ports<const N: usize>() -> [u16; N] {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let begin = std::process::id().wrapping_mul(613);
-    [(); N].map(|()| {
+/// The ports of this process.
+struct Reserved {
+    /// A listener on the first port of a block reserves the block until the process ends.
+    blocks: Vec<TcpListener>,
+    /// The ports of the newest block that no test has yet.
+    unused: Range<u16>,
+}
+
+static RESERVED: Mutex<Reserved> = Mutex::new(Reserved { blocks: Vec::new(), unused: 0..0 });
+
+impl Reserved {
+    fn next_port(&mut self) -> u16 {
         loop {
-            let step = u32::from(NEXT.fetch_add(1, Ordering::Relaxed));
-            let port = FIRST + (begin.wrapping_add(step) % u32::from(COUNT)) as u16;
-            if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            if let Some(port) = self.unused.find(|port| listen(*port).is_some()) {
                 return port;
             }
+            // Processes begin at different blocks, so that a block is rarely used again at once.
+            let firsts = PORTS.step_by(BLOCK_LEN.into());
+            let (count, start) = (firsts.len(), std::process::id() as usize % firsts.len());
+            let block =
+                firsts.cycle().skip(start).take(count).find_map(|first| Some((first, listen(first)?)));
+            let (first, listener) = block.expect("a block of ports is free");
+            self.blocks.push(listener);
+            self.unused = first + 1..first + BLOCK_LEN;
         }
-    })
+    }
+}
+
+fn listen(port: u16) -> Option<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port)).ok()
+}
+
+/// Returns free ports that no other call returns, in this process or in another running test.
+pub fn free_ports<const N: usize>() -> [u16; N] {
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    [(); N].map(|()| reserved.next_port())
 }

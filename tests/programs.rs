@@ -6,13 +6,29 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// Builds the one program that these arguments of `cargo build` select, from the sources as they are now. Returns its path.
-///
-/// `QUORATE_CARGO_OPTIONS` has further arguments. `.ci/run` names its own there, so that cargo builds no library again.
-pub fn build(selection: &[&str]) -> PathBuf {
+/// Returns the path of an example, built with the features of this test.
+pub fn example(name: &str) -> PathBuf {
+    let packages = ["--package", "examples", "--package", "quorate-tests"];
+    prebuilt(&format!("examples/{name}"))
+        .unwrap_or_else(|| build(&[&packages[..], &["--example", name], &same_features()].concat()))
+}
+
+/// Returns the path of `quorate-log`.
+pub fn log_tool() -> PathBuf {
+    let selection = ["--package", "quorate-storage-file", "--features", "tool", "--bin", "quorate-log"];
+    prebuilt("quorate-log").unwrap_or_else(|| build(&selection))
+}
+
+/// `cargo xtask` builds all programs before the tests, and names their directory in `QUORATE_PROGRAMS`.
+fn prebuilt(path: &str) -> Option<PathBuf> {
+    env::var_os("QUORATE_PROGRAMS").map(|directory| PathBuf::from(directory).join(path))
+}
+
+/// Builds the program that these arguments of `cargo build` select, and returns its path.
+fn build(selection: &[&str]) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--quiet", "--profile", "test", "--message-format", "json-render-diagnostics"]);
-    cargo.args(selection).args(env::var("QUORATE_CARGO_OPTIONS").unwrap_or_default().split_whitespace());
+    cargo.args(selection);
     // Cargo has set these for the test. A build script that watches them would run again.
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
@@ -24,4 +40,23 @@ pub fn build(selection: &[&str]) -> PathBuf {
     let mut messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
     let program = messages.find_map(|message| message.ok()?["executable"].as_str().map(PathBuf::from));
     program.expect("cargo names the program")
+}
+
+/// Returns Cargo's arguments for the features of this build.
+fn same_features() -> Vec<&'static str> {
+    let enabled = [
+        ("raft", cfg!(feature = "raft")),
+        ("multi-paxos", cfg!(feature = "multi-paxos")),
+        ("paxos", cfg!(feature = "paxos")),
+        ("tcp", cfg!(feature = "tcp")),
+        ("file", cfg!(feature = "file")),
+        ("client", cfg!(feature = "client")),
+        ("tls", cfg!(feature = "tls")),
+        ("metrics", cfg!(feature = "metrics")),
+    ];
+    let mut arguments = vec!["--no-default-features"];
+    for (feature, _) in enabled.into_iter().filter(|(_, enabled)| *enabled) {
+        arguments.extend(["--features", feature]);
+    }
+    arguments
 }

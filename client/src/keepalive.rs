@@ -8,8 +8,10 @@ use tokio::net::TcpStream;
 /// The idle time before the first probe.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
+#[cfg(unix)]
 const PROBES: u32 = 3;
 /// Where the system supports it, a connection also ends when sent data is unacknowledged for this long.
+#[cfg(any(target_os = "linux", target_os = "android"))]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
 
 /// Makes the system close this connection within a minute after the other machine has disappeared. For listeners of your own: a

@@ -50,6 +50,9 @@
 //! * Many groups in one process: [`GroupId`], [`GroupStorage`].
 //! * Errors: [`StartError`], [`Error`], [`StorageError`]; an [`OptionError`] before anything starts.
 
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod address;
 mod canonical;
 mod catch_up;

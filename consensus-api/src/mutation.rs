@@ -40,6 +40,7 @@ mod switches {
         ON.get()
     }
 
+    #[allow(clippy::disallowed_methods, reason = "only builds with seeded bugs read the environment")]
     pub(super) fn of_process() -> Option<&'static str> {
         static NAME: OnceLock<Option<String>> = OnceLock::new();
         NAME.get_or_init(|| std::env::var("QUORATE_MUTATION").ok()).as_deref()

@@ -155,6 +155,9 @@
 //! | `multi::reads`, `snapshot`, `options`, `messages` | reads, snapshots, options, messages |
 //! | `multi::invariants` | the invariants, as asserts |
 
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod acceptor;
 mod ballot_backoff;
 mod chosen;

@@ -98,6 +98,9 @@
 //! | `messages` | the messages between members, and their encoding |
 //! | `invariants` | the laws, as asserts |
 
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+
 #[doc = include_str!("../incidents.md")]
 pub mod incidents {}
 

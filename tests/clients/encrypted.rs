@@ -2,22 +2,23 @@
 
 use quorate::{
     AdminClient, Client, ClientAccess, ClientConfig, ClientCredentials, ClientListenerConfig,
-    ClientPortOptions, ClientTls, DefaultEngine, ListenerTls, Permission, Remote, Secret,
+    ClientPortOptions, ClientTls, Engine, ListenerTls, Permission, Remote, Secret,
 };
 use tests::authority::Authority;
 
 use crate::cluster::{Cluster, Counter, LONG};
 
-#[test]
-fn clients_and_operators_use_tls() {
-    crate::run(encrypted);
+tests::on_every_engine! { tests::each: clients_and_operators_use_tls }
+
+fn clients_and_operators_use_tls<E: Engine>() {
+    crate::run(encrypted::<E>);
 }
 
-async fn encrypted() {
+async fn encrypted<E: Engine>() {
     let authority = Authority::default();
     let [certificate, key] = authority.issue(&["node-1.counters.quorate", "127.0.0.1"]);
 
-    let cluster = Cluster::start::<DefaultEngine>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let (authority, secret) = (authority.pem(), Secret::new("a secret of services").unwrap());
     let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
     let tls = tls.admit_pem(Permission::Administer, &authority).unwrap();

@@ -14,12 +14,16 @@ mod leadership;
 mod ledger;
 mod machines;
 mod membership;
+#[cfg(all(feature = "long", feature = "raft"))]
+mod moved_machines;
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 mod moving;
 mod newcomers;
 mod parts;
 mod placement;
 mod reads;
+#[cfg(feature = "paxos")]
+mod registers;
 mod relays;
 mod restarts;
 mod rollbacks;
@@ -28,6 +32,8 @@ mod sessions;
 mod status;
 mod submission;
 mod survivors;
+#[cfg(feature = "long")]
+mod upgrades;
 mod writes;
 
 fn run(test: impl AsyncFnOnce()) {

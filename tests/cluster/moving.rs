@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use quorate::{
-    DefaultEngine, Engine, FileLog, Index, LocalNetwork, MultiPaxos, Node, Options, Raft, change_engine,
+    AutoEngine, DefaultEngine, Engine, FileLog, Index, LocalNetwork, MultiPaxos, Node, Options, Raft,
+    change_engine,
 };
 
 use crate::ledger::{Ledger, member, number};
@@ -78,7 +79,10 @@ async fn a_log_keeps_its_engine_where_none_is_named() {
     let network = LocalNetwork::new();
     let start = |id: u64, folder: &str| {
         let log = FileLog::open(dir.path().join(folder)).unwrap();
-        local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default()).storage(log).start()
+        local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default())
+            .storage(log)
+            .engine::<AutoEngine>()
+            .start()
     };
     let nodes = [1, 2, 3].map(|id| start(id, &id.to_string()).unwrap());
     nodes.iter().for_each(|node| assert_eq!(node.status().engine, Raft::NAME));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorate::{
-    ApplyContext, Client, ClientConfig, ClientListenerConfig, DefaultEngine, FileLog, FileLogConfig, Node,
+    ApplyContext, Client, ClientConfig, ClientListenerConfig, Engine, FileLog, FileLogConfig, Node,
     NodeConfig, Peers, Queryable, Remote, StateMachine, Tcp, TcpConfig, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// A cluster of these parts serves a client and rests, unless a node refuses to start with them and says which option it is.
-async fn tried(parts: &Parts) -> Result<(), String> {
+async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
     let dir = tempfile::tempdir().expect("a folder");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
     let mut meter = Meter::default();
@@ -100,7 +100,7 @@ async fn tried(parts: &Parts) -> Result<(), String> {
         let builder = Node::builder("options", id, 1..=MEMBERS, Scales::default())
             .storage(log.map_err(|error| format!("its log does not open: {error}"))?)
             .transport(meter.transport(listener.with_peers(id, &peers).with_config(parts.tcp.clone())))
-            .engine::<DefaultEngine>()
+            .engine::<E>()
             .config(config.clone().election_timeout_max(ms(500)));
         nodes.push(match builder.start() {
             Ok(node) => node,
@@ -168,8 +168,7 @@ const AT_ONCE_MAX: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Two options at a time, one of the members' and one of the clients'.
-#[test]
-fn clients_are_served_with_each_option_at_either_end_of_its_range() {
+fn clients_are_served_with_each_option_at_either_end_of_its_range<E: Engine>() {
     let clients = variants(|(port, client): (ClientListenerConfig, ClientConfig), choose| {
         (port.choose(choose), client.choose(choose))
     });
@@ -184,7 +183,7 @@ fn clients_are_served_with_each_option_at_either_end_of_its_range() {
     let tries = pairs.map(|((of_client, (port, client)), (of_member, (tcp, log)))| async move {
         let parts = Parts { tcp, log, port, client };
         let _turn = turns.acquire().await;
-        let ended = timeout(PATIENCE, tried(&parts)).await;
+        let ended = timeout(PATIENCE, tried::<E>(&parts)).await;
         let problem = ended.unwrap_or_else(|_| Err("it never ends".to_owned())).err()?;
         Some(format!("{of_client}, {of_member}: {problem}; with {parts:?}"))
     });
@@ -192,3 +191,5 @@ fn clients_are_served_with_each_option_at_either_end_of_its_range() {
     let problems: Vec<_> = runtime.block_on(join_all(tries)).into_iter().flatten().collect();
     assert_none(&problems);
 }
+
+tests::on_every_engine! { tests::each: clients_are_served_with_each_option_at_either_end_of_its_range }

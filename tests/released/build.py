@@ -24,13 +24,15 @@ OTHERS = {
     "tempfile": ("3", []),
     "tokio": ("1.44", ["full"]),
 }
-# The programs that the project ships: the variable that names a program that is built already, and how to build it otherwise.
+# The programs that the project ships, and how to build each.
 SHIPPED = {
-    "quorate-kv": ("KV", ["-p", "quorate-kv", "--all-features"]),
-    "quorate": ("QUORATE", ["-p", "quorate-cli"]),
-    "quorate-etcd": ("QUORATE_ETCD", ["-p", "quorate-etcd"]),
-    "quorate-log": ("QUORATE_LOG", ["-p", "quorate-storage-file", "--features", "tool"]),
+    "quorate-kv": ["-p", "quorate-kv", "--all-features"],
+    "quorate": ["-p", "quorate-cli"],
+    "quorate-etcd": ["-p", "quorate-etcd"],
+    "quorate-log": ["-p", "quorate-storage-file", "--features", "tool"],
 }
+# `cargo xtask` builds the whole workspace first, and names the directory of its programs.
+PREBUILT = os.environ.get("QUORATE_PROGRAMS")
 
 
 def toml(value):
@@ -40,6 +42,11 @@ def toml(value):
     if isinstance(value, list):
         return "[" + ", ".join(map(toml, value)) + "]"
     return json.dumps(str(value) if isinstance(value, Path) else value)
+
+
+def write_manifest(directory, tables):
+    """Writes the manifest of a package that is a workspace by itself."""
+    (directory / "Cargo.toml").write_text("".join(f"{key} = {toml(value)}\n" for key, value in {"workspace": {}, **tables}.items()))
 
 
 def metadata_of(directory):
@@ -71,8 +78,6 @@ class Build:
             raise SystemExit("run this from the project's root")
         self.target = Path(metadata["target_directory"])
         self.errors, self.deprecated, self.executables = {}, {}, {}
-        # CI builds third-party crates with the features of `unified`. With the same features they are not built again.
-        self.is_unified = "unified" in os.environ.get("QUORATE_CARGO_OPTIONS", "").split()
 
     def programs(self):
         """Builds each released program by itself: a compile error in one does not keep the others from running. Returns their names."""
@@ -89,11 +94,10 @@ class Build:
 
     def shipped(self, program):
         """The path of a program of `SHIPPED`."""
-        variable, options = SHIPPED[program]
-        if variable in os.environ:
-            return os.path.abspath(os.environ[variable])
+        if PREBUILT:
+            return os.path.abspath(f"{PREBUILT}/{program}")
         if program not in self.executables:
-            self.cargo(*options, *(["-p", "unified"] if self.is_unified else []))
+            self.cargo(*SHIPPED[program])
         return self.executable(program)
 
     def released(self, commit, package, program, features):
@@ -128,13 +132,28 @@ class Build:
         """Builds a package outside of the workspace, with the versions and the profile of the workspace."""
         directory = self.target / name
         directory.mkdir(parents=True, exist_ok=True)
-        if self.is_unified:
-            tables["dependencies"]["unified"] = {"path": directory_of(self.packages["unified"])}
+        if PREBUILT:
+            tables["dependencies"]["unified"] = {"path": self.unified()}
         profile = tomllib.loads((self.root / "Cargo.toml").read_text())["profile"]["dev"]
-        manifest = {"workspace": {}, "package": {"name": name, "version": version, "edition": "2024"}, "profile": {"dev": profile}, **tables}
-        (directory / "Cargo.toml").write_text("".join(f"{key} = {toml(value)}\n" for key, value in manifest.items()))
+        write_manifest(directory, {"package": {"name": name, "version": version, "edition": "2024"}, "profile": {"dev": profile}, **tables})
         shutil.copyfile(self.root / "Cargo.lock", directory / "Cargo.lock")
         self.cargo("--keep-going", "--manifest-path", directory / "Cargo.toml")
+
+    def unified(self):
+        """Writes a package that uses every third-party crate of the workspace with all features that the workspace enables. A package
+        that depends on it shares these crates with the build of the workspace. Returns its directory."""
+        tables = {"dependencies": {}, "build-dependencies": {}}
+        for listed in (each for package in self.packages.values() for each in package["dependencies"] if "path" not in each):
+            table = tables["build-dependencies" if listed["kind"] == "build" else "dependencies"]
+            entry = table.setdefault(listed["name"], {"version": listed["req"], "default-features": False, "features": []})
+            entry["default-features"] |= listed["uses_default_features"]
+            entry["features"] = sorted({*entry["features"], *listed["features"]})
+        directory = self.target / "unified"
+        (directory / "src").mkdir(parents=True, exist_ok=True)
+        write_manifest(directory, {"package": {"name": "unified", "edition": "2024"}, **tables})
+        if not (directory / "src/lib.rs").exists():
+            (directory / "src/lib.rs").touch()
+        return directory
 
     def cargo(self, *words):
         command = ["cargo", "build", "--message-format=json", "--target-dir", self.target, *words]

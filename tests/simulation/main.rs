@@ -6,6 +6,7 @@
 
 mod files;
 mod options;
+mod recording;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod regressions;
 

@@ -1,8 +1,10 @@
 //! Which crate may lean on which. The parts meet through the traits of `consensus-api`, never each other.
 
-use serde_json::Value;
+use cargo_metadata::DependencyKind;
+use proc_macro2::{TokenStream, TokenTree};
 
 use crate::assert_none;
+use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// A package, what of ours it may use, and what of ours its tests may use besides.
@@ -62,9 +64,10 @@ const ARROWS: [(&str, &[&str], &[&str]); 16] = [
 ];
 
 /// Programs, tests and measurements: no crate builds on them, so they may use all of ours.
-const LEAVES: [&str; 10] = [
+const LEAVES: [&str; 11] = [
     "quorate-tests",
-    "unified",
+    "tidy",
+    "xtask",
     "benches",
     "examples",
     "quorate-kv",
@@ -75,76 +78,91 @@ const LEAVES: [&str; 10] = [
     "bank",
 ];
 
-fn name(value: &Value) -> &str {
-    value["name"].as_str().unwrap_or_default()
-}
+/// The pure crates, and the third-party crates for I/O and randomness that they must not use. `clippy.toml` has the
+/// corresponding items of the standard library.
+const PURE: [&str; 3] = ["quorate-consensus-api", "quorate-raft", "quorate-paxos"];
+const IMPURE: [&str; 3] = ["tokio", "rand", "getrandom"];
 
-fn arrow_complaints(package: &Value) -> Vec<String> {
-    if LEAVES.contains(&name(package)) {
-        return Vec::new();
+fn arrow_complaint(
+    package: &str,
+    dependency: &str,
+    kind: DependencyKind,
+    has_version: bool,
+) -> Option<String> {
+    if LEAVES.contains(&package) {
+        return None;
     }
-    let Some((_, uses, tests_use)) = ARROWS.iter().find(|(of, ..)| *of == name(package)) else {
-        return vec![format!("{}: a new crate; say in ARROWS what it may use", name(package))];
+    let Some((_, uses, tests_use)) = ARROWS.iter().find(|(of, ..)| *of == package) else {
+        return Some(format!("{package}: a new crate; say in ARROWS what it may use"));
     };
-    let dependencies = package["dependencies"].as_array().into_iter().flatten();
-    let ours = dependencies.filter(|dependency| ARROWS.iter().any(|(of, ..)| *of == name(dependency)));
-    let complaint = |dependency: &Value| {
-        let in_tests = dependency["kind"] == "dev";
-        let may = uses.contains(&name(dependency)) || (in_tests && tests_use.contains(&name(dependency)));
-        // A package that is published finds the others by version. What tests need besides is not published with it.
-        let has_version = dependency["req"] != "*";
-        if !may {
-            return Some(format!("{} must not use {}", name(package), name(dependency)));
-        }
-        (has_version == in_tests).then(|| {
-            let how = if in_tests { "without" } else { "with" };
-            format!("{} must name {} {how} a version", name(package), name(dependency))
-        })
-    };
-    ours.filter_map(complaint).collect()
+    let in_tests = kind == DependencyKind::Development;
+    let forbidden = format!("{package} must not use {dependency}");
+    if !ARROWS.iter().any(|(of, ..)| *of == dependency) {
+        return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency)).then_some(forbidden);
+    }
+    if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
+        return Some(forbidden);
+    }
+    // A package that is published finds the others by version. What tests need besides is not published with it.
+    (has_version == in_tests).then(|| {
+        let how = if in_tests { "without" } else { "with" };
+        format!("{package} must name {dependency} {how} a version")
+    })
 }
 
 /// The testkit depends on these two, so their own `src` would see two copies of their types.
 fn testkit_complaint(source: &Source) -> Option<String> {
     let below = source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
-    let names_it = source.code().contains("testkit");
-    (below && names_it).then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
+    let names_it = || {
+        contains(
+            &source.text.parse().into_iter().flat_map(TokenStream::into_iter).collect::<Vec<_>>(),
+            "testkit",
+        )
+    };
+    (below && names_it()).then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
 }
 
 /// A service that uses `quorate` alone can set only what it exports.
-fn facade_complaints(source: &Source, facade: &str) -> Vec<String> {
-    let word = |c: char| c.is_alphanumeric() || c == '_';
-    let code = source.code_outside_tests();
-    let declared = code.split("options! {").skip(1).filter_map(|after| {
-        let (_, named) = after.split_once("pub struct ")?;
-        named.split(|c| !word(c)).next()
+fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
+    let sequences = sequences(&source.tokens());
+    let calls = sequences.iter().flat_map(|tokens| tokens.windows(3));
+    let bodies =
+        calls.filter(|call| is(&call[0], "options") && is(&call[1], "!")).filter_map(|call| inside(&call[2]));
+    let declared = bodies.filter_map(|body| {
+        Some(body.windows(3).find(|item| is(&item[0], "pub") && is(&item[1], "struct"))?[2].to_string())
     });
-    let missing = declared.filter(|options| !facade.split(|c| !word(c)).any(|known| known == *options));
+    let missing = declared.filter(|options| !contains(facade, options));
     missing.map(|options| format!("{}: src/lib.rs does not export {options}", source.path)).collect()
 }
 
 #[test]
 fn all_that_can_be_set_is_exported_by_the_facade() {
     let files = files("rs");
-    let facade = files.iter().find(|source| source.path == "src/lib.rs").expect("it is there").code();
+    let facade = files.iter().find(|source| source.path == "src/lib.rs").expect("it is there").tokens();
     // What is built on the framework has options of its own.
     let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
     assert_none(parts.flat_map(|source| facade_complaints(source, &facade)));
 
     let options = Source::new("client/src/config.rs", "options! {\n    pub struct ClientConfig {}\n}");
-    assert_eq!(facade_complaints(&options, "pub use client::ClientConfigs;").len(), 1);
-    assert!(facade_complaints(&options, "pub use client::{Client, ClientConfig};").is_empty());
+    let with = |facade| facade_complaints(&options, &Source::new("src/lib.rs", facade).tokens());
+    assert_eq!(with("pub use client::ClientConfigs;").len(), 1);
+    assert!(with("pub use client::{Client, ClientConfig};").is_empty());
 }
 
 #[test]
 fn no_arrow_runs_back_or_sideways() {
-    assert_none(packages().iter().flat_map(arrow_complaints));
+    assert_none(packages().iter().flat_map(|package| {
+        let dependencies = package.dependencies.iter();
+        dependencies.filter_map(|on| {
+            arrow_complaint(&package.name, &on.name, on.kind, !on.req.comparators.is_empty())
+        })
+    }));
 }
 
 #[test]
 fn every_crate_of_the_table_exists() {
     let packages = packages();
-    let missing = ARROWS.iter().filter(|(of, ..)| !packages.iter().any(|package| name(package) == *of));
+    let missing = ARROWS.iter().filter(|(of, ..)| !packages.iter().any(|package| package.name == *of));
     assert_none(missing.map(|(of, ..)| format!("{of} is in ARROWS but not in the workspace")));
 }
 
@@ -155,23 +173,21 @@ fn what_the_testkit_builds_on_uses_it_from_its_tests_folder_only() {
 
 #[test]
 fn a_wrong_arrow_is_complained_about() {
-    let package = |of: &str, on: &str, kind: Option<&str>, req: &str| {
-        let dependency = serde_json::json!({ "name": on, "kind": kind, "req": req, "path": "/there" });
-        arrow_complaints(&serde_json::json!({ "name": of, "dependencies": [dependency] }))
-    };
-    let sideways = package("quorate-raft", "quorate-paxos", Some("dev"), "*");
-    assert_eq!(sideways, ["quorate-raft must not use quorate-paxos"]);
-    let back = package("quorate-consensus-api", "quorate-node", None, "*");
-    assert_eq!(back, ["quorate-consensus-api must not use quorate-node"]);
-    let not_in_tests = package("quorate-node", "quorate-testkit", None, "*");
-    assert_eq!(not_in_tests, ["quorate-node must not use quorate-testkit"]);
-    let versioned = package("quorate-raft", "quorate-testkit", Some("dev"), "^1");
-    assert_eq!(versioned, ["quorate-raft must name quorate-testkit without a version"]);
-    let unversioned = package("quorate-raft", "quorate-consensus-api", None, "*");
-    assert_eq!(unversioned, ["quorate-raft must name quorate-consensus-api with a version"]);
-    assert_eq!(package("quorate-gossip", "serde", None, "^1").len(), 1);
-    assert!(package("quorate-raft", "quorate-testkit", Some("dev"), "*").is_empty());
-    assert!(package("quorate-raft", "tokio", None, "^1").is_empty());
+    use DependencyKind::{Development, Normal};
+    for (package, dependency, kind, has_version, expected) in [
+        ("quorate-raft", "quorate-paxos", Development, false, "must not use quorate-paxos"),
+        ("quorate-consensus-api", "quorate-node", Normal, false, "must not use quorate-node"),
+        ("quorate-node", "quorate-testkit", Normal, false, "must not use quorate-testkit"),
+        ("quorate-raft", "tokio", Normal, true, "must not use tokio"),
+        ("quorate-raft", "quorate-testkit", Development, true, "without a version"),
+        ("quorate-raft", "quorate-consensus-api", Normal, false, "with a version"),
+        ("quorate-gossip", "serde", Normal, true, "a new crate"),
+    ] {
+        let found = arrow_complaint(package, dependency, kind, has_version);
+        assert!(found.as_ref().is_some_and(|found| found.contains(expected)), "{found:?}");
+    }
+    assert_eq!(arrow_complaint("quorate-raft", "quorate-testkit", Development, false), None);
+    assert_eq!(arrow_complaint("quorate-node", "tokio", Normal, true), None);
 
     let inside = Source::new("node/src/replica.rs", "use testkit::Cluster;");
     assert!(testkit_complaint(&inside).is_some());

@@ -4,64 +4,62 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proc_macro2::TokenTree;
+
 use crate::assert_none;
-use crate::tree::{Source, block_len, files};
+use crate::tokens::{inside, is, is_block, sequences};
+use crate::tree::{Source, files};
 
 /// The folder of a crate, then the names of modules.
-type Module<'a> = Vec<&'a str>;
+type Module = Vec<String>;
 
 /// For each module, the modules beside it that it or its submodules import from.
-type Imports<'a> = BTreeMap<Module<'a>, BTreeSet<Module<'a>>>;
+type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
-fn module_of(source: &Source) -> Option<Module<'_>> {
+fn module_of(source: &Source) -> Option<Module> {
     let (package, file) = source.path.strip_suffix(".rs")?.split_once("src/")?;
     let names = file.split('/').filter(|name| !matches!(*name, "mod" | "lib" | "main"));
-    (!source.is_test()).then(|| [package].into_iter().chain(names).collect())
+    (!source.is_test()).then(|| [package].into_iter().chain(names).map(String::from).collect())
 }
 
-fn is_path_part(c: char) -> bool {
-    c.is_alphanumeric() || c == '_' || c == ':'
+/// The items named by the path or the tree of paths that `tokens` begin with, seen from the module `path`.
+fn items(mut path: Module, tokens: &[TokenTree]) -> Vec<Module> {
+    let Some((first, rest)) = tokens.split_first() else { return Vec::new() };
+    if let Some(tree) = inside(first).filter(|_| is_block(first)) {
+        return tree.split(|token| is(token, ",")).flat_map(|branch| items(path.clone(), branch)).collect();
+    }
+    match first.to_string().as_str() {
+        "crate" => path.truncate(1),
+        "super" => path.truncate(path.len().saturating_sub(1)),
+        "self" | "*" => {}
+        name => path.push(name.to_owned()),
+    }
+    after_separator(rest).map_or_else(|| vec![path.clone()], |rest| items(path.clone(), rest))
 }
 
-/// The items named by the path or the tree of paths that `code` begins with, seen from this module.
-fn items<'a>(mut path: Module<'a>, code: &'a str) -> Vec<Module<'a>> {
-    let (names, rest) = code.split_at(code.find(|c| !is_path_part(c)).unwrap_or(code.len()));
-    for name in names.split("::") {
-        match name {
-            "crate" => path.truncate(1),
-            "super" => path.truncate(path.len().saturating_sub(1)),
-            "self" | "" => {}
-            _ => path.push(name),
-        }
-    }
-    if !(names.ends_with("::") && rest.starts_with('{')) {
-        return vec![path];
-    }
-    let (mut found, mut depth) = (Vec::new(), 0);
-    for (at, c) in rest[..block_len(rest)].char_indices() {
-        depth += i32::from(c == '{') - i32::from(c == '}');
-        if depth == 1 && matches!(c, '{' | ',') {
-            found.extend(items(path.clone(), rest[at + 1..].trim_start()));
-        }
-    }
-    found
+/// Returns the tokens after a leading `::`.
+fn after_separator(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
+    tokens
+        .split_at_checked(2)
+        .filter(|(first, _)| first.iter().all(|token| is(token, ":")))
+        .map(|(_, rest)| rest)
 }
 
-fn imports<'a>(modules: &'a [(Module<'a>, String)]) -> Imports<'a> {
-    let mut imports = Imports::new();
-    for (module, code) in modules {
-        let starts = code.match_indices("crate::").chain(code.match_indices("super::")).map(|(at, _)| at);
-        let starts = starts.filter(|at| !code[..*at].ends_with(is_path_part));
-        for item in starts.flat_map(|at| items(module.clone(), &code[at..])) {
-            if let Some(fork) = module.iter().zip(&item).position(|(ours, theirs)| ours != theirs) {
-                imports.entry(module[..=fork].to_vec()).or_default().insert(item[..=fork].to_vec());
+/// The items that a module names by paths that begin with `crate` or `super`.
+fn named_by(module: &Module, source: &Source) -> Vec<Module> {
+    let mut named = Vec::new();
+    for tokens in sequences(&source.tokens()) {
+        for (at, token) in tokens.iter().enumerate() {
+            let continues_path = at >= 2 && after_separator(&tokens[at - 2..]).is_some();
+            if (is(token, "crate") || is(token, "super")) && !continues_path {
+                named.extend(items(module.clone(), &tokens[at..]));
             }
         }
     }
-    imports
+    named
 }
 
-fn reaches<'a>(imports: &Imports<'a>, from: &[&'a str], to: &[&'a str]) -> bool {
+fn reaches(imports: &Imports, from: &[String], to: &[String]) -> bool {
     let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
     while let Some(module) = open.pop() {
         let imported = imports.get(module).into_iter().flatten().map(Vec::as_slice);
@@ -71,13 +69,19 @@ fn reaches<'a>(imports: &Imports<'a>, from: &[&'a str], to: &[&'a str]) -> bool 
 }
 
 fn circles(sources: &[Source]) -> Vec<String> {
-    let modules = sources.iter().filter_map(|source| Some((module_of(source)?, source.code_outside_tests())));
-    let modules: Vec<_> = modules.collect();
-    let imports = imports(&modules);
+    let modules: Vec<_> = sources.iter().filter_map(|source| Some((module_of(source)?, source))).collect();
+    let mut imports = Imports::new();
+    for (module, source) in &modules {
+        for item in named_by(module, source) {
+            if let Some(fork) = module.iter().zip(&item).position(|(ours, theirs)| ours != theirs) {
+                imports.entry(module[..=fork].to_vec()).or_default().insert(item[..=fork].to_vec());
+            }
+        }
+    }
     let parents = modules.iter().flat_map(|(module, _)| (2..module.len()).map(|len| &module[..len]));
     let folders: BTreeSet<_> = parents.collect();
     let pairs = folders.iter().flat_map(|a| folders.iter().map(move |b| (*a, *b)));
-    let name = |folder: &[&str]| format!("{}src/{}", folder[0], folder[1..].join("/"));
+    let name = |folder: &[String]| format!("{}src/{}", folder[0], folder[1..].join("/"));
     pairs
         .filter(|(a, b)| a < b && reaches(&imports, a, b) && reaches(&imports, b, a))
         .map(|(a, b)| format!("{} and {} import from each other", name(a), name(b)))

@@ -2,9 +2,7 @@
 //! exist, or says why it needs none, and seeded bugs that are caught.
 
 use crate::assert_none;
-use tests::root;
-
-use crate::tree::{Source, files, in_backticks, page};
+use crate::tree::{Source, files, in_backticks, page, root};
 
 /// A row: its number, what keeps the incident from happening here, and the names of seeded bugs.
 struct Row<'a> {

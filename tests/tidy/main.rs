@@ -1,8 +1,7 @@
-//! The house rules, as tests: each rule is a function from what it looks at to its complaints, and has a test that
-//! feeds it something wrong.
+//! The conventions of this project that no standard tool checks. Each rule is a function that returns its violations,
+//! and has a test with an input that violates it. `clippy.toml` and `deny.toml` have the other rules.
 
 mod arrows;
-mod ci;
 mod circles;
 mod incidents;
 mod pages;
@@ -10,8 +9,8 @@ mod patterns;
 mod refusals;
 mod shape;
 mod skips;
+mod tokens;
 mod tree;
-mod words;
 
 /// Fails with all complaints, one a line.
 fn assert_none(complaints: impl IntoIterator<Item = String>) {

@@ -1,16 +1,10 @@
 //! What is written about the code keeps up with it: front pages, features, dependencies, and the map of `docs/`.
 
 use crate::assert_none;
-use tests::root;
-
-use crate::tree::{Source, files, packages, page};
+use crate::tree::{Source, files, packages, page, root};
 
 /// A crate's front page: what it is, what it is not, and where things are.
 const FRONT_PAGE_LINES_MIN: usize = 15;
-
-const ARCHITECTURE_LINES_MAX: usize = 130;
-const PERFORMANCE_LINES_MAX: usize = 130;
-const README_LINES_MAX: usize = 110;
 
 /// The smallest program, as a whole file.
 const COUNTER_LINES_MAX: usize = 40;
@@ -89,10 +83,8 @@ fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
 
 /// The names of all third-party crates that members use, each once.
 fn used_third_parties() -> Vec<String> {
-    let packages = packages();
-    let dependencies = packages.iter().filter_map(|package| package["dependencies"].as_array()).flatten();
-    let names = dependencies.filter(|dependency| dependency["path"].is_null());
-    let mut names: Vec<String> = names.filter_map(|of| of["name"].as_str().map(Into::into)).collect();
+    let dependencies = packages().into_iter().flat_map(|package| package.dependencies);
+    let mut names: Vec<String> = dependencies.filter(|of| of.path.is_none()).map(|of| of.name).collect();
     names.sort();
     names.dedup();
     names
@@ -106,9 +98,8 @@ fn every_crate_has_a_front_page() {
 #[test]
 fn every_feature_is_on_the_front_page() {
     let packages = packages();
-    let root = packages.iter().find(|package| package["name"] == "quorate").expect("the root package");
-    let features: Vec<String> =
-        root["features"].as_object().expect("a map of features").keys().cloned().collect();
+    let library = packages.iter().find(|package| package.name == "quorate").expect("the root package");
+    let features: Vec<String> = library.features.keys().cloned().collect();
     assert_none(feature_complaints(&features, &page("src/lib.rs")));
 }
 
@@ -123,15 +114,11 @@ fn every_dependency_is_listed_once_and_used() {
 }
 
 #[test]
-fn every_page_of_docs_is_linked_and_the_two_maps_stay_short() {
+fn every_page_of_docs_is_linked() {
     let maps = ["README.md", "ARCHITECTURE.md"].map(page);
     let paths = files("md").into_iter().map(|page| page.path);
     let pages: Vec<String> = paths.filter(|path| path.starts_with("docs/")).collect();
     assert_none(unlinked_pages(&pages, &maps));
-    for (map, lines_max) in maps.iter().zip([README_LINES_MAX, ARCHITECTURE_LINES_MAX]) {
-        assert!(map.lines().count() <= lines_max, "this is to be read at one sitting: {map}");
-    }
-    assert!(page("docs/performance.md").lines().count() <= PERFORMANCE_LINES_MAX, "the newest run alone");
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! `docs/dev/patterns.md` is a map: each of the thirty patterns is on it once, and everything that it names exists.
 
 use crate::assert_none;
-use tests::root;
-
-use crate::tree::{Source, files, in_backticks, page};
+use crate::tree::{Source, files, in_backticks, page, root};
 
 const PATTERNS: u64 = 30;
 

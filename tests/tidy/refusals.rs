@@ -1,9 +1,11 @@
 //! `docs/storage-errors.md` lists all messages of the storage for operators, and every reason why a node
 //! refuses a log. Each such sentence in the sources is checked.
 
+use proc_macro2::{TokenStream, TokenTree};
+
 use crate::assert_none;
-use crate::shape::body_at;
-use crate::tree::{Source, block_len, files, page};
+use crate::tokens::{inside, is, is_block, outside_tests, sequences, string};
+use crate::tree::{Source, files, page};
 
 /// Disks for tests, and the tool, whose output explains itself.
 const NOT_HEARD: [&str; 4] =
@@ -19,16 +21,25 @@ fn said(source: &Source) -> Vec<String> {
         "consensus-api/src/error.rs" => source.text.find("pub enum StorageError"),
         path => (path.starts_with("storage-file/src/") && is_heard).then_some(0),
     };
-    let Some(from) = from else { return Vec::new() };
-    let code = source.code();
-    let literals = source.literals().into_iter().filter(|(at, _)| *at >= from);
-    // Assertions and attributes are for programmers.
-    let is_claim = |at: &usize| {
-        let statement = code[..*at].rsplit([';', '{', '}']).next().unwrap_or_default();
-        statement.contains("assert")
-            || ["expect(", "note = ", "reason = "].iter().any(|it| statement.ends_with(it))
-    };
-    literals.filter(|(at, _)| !is_claim(at)).map(|(_, text)| text).collect()
+    from.map(|from| messages(&outside_tests(&source.text[from..]))).unwrap_or_default()
+}
+
+/// The string literals in `tokens`, except those of assertions and attributes, which are for programmers.
+fn messages(tokens: &[TokenTree]) -> Vec<String> {
+    let mut found = Vec::new();
+    for (at, token) in tokens.iter().enumerate() {
+        let is_for_programmers = match &tokens[..at] {
+            [.., name, bang] if is(bang, "!") => name.to_string().contains("assert"),
+            [.., name, equals] if is(equals, "=") => is(name, "note") || is(name, "reason"),
+            [.., name] => is(name, "expect"),
+            [] => false,
+        };
+        if !is_for_programmers {
+            found.extend(string(token));
+            found.extend(inside(token).into_iter().flat_map(|inner| messages(&inner)));
+        }
+    }
+    found
 }
 
 /// Why a node does not take up a log: the texts in functions that refuse one.
@@ -36,18 +47,16 @@ fn reasons(source: &Source) -> Vec<String> {
     if !STARTERS.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
     }
-    let (code, literals) = (source.code_outside_tests(), source.literals());
-    let refusing = code.match_indices("fn ").filter_map(|(at, _)| {
-        let body = at + body_at(&code[at..])?;
-        let function = &code[at..body + block_len(&code[body..])];
-        let refuses = ["StartError::Log", "Self::Log", "refuse("].iter().any(|it| function.contains(it));
-        (refuses && (function.contains("StartError") || function.contains("-> Self")))
-            .then_some(at..at + function.len())
+    let sequences = sequences(&source.tokens());
+    let items =
+        sequences.iter().flat_map(|tokens| tokens.split_inclusive(|token| is(token, ";") || is_block(token)));
+    let functions = items.filter_map(|item| Some(&item[item.iter().position(|token| is(token, "fn"))?..]));
+    let refusing = functions.filter(|function| {
+        let code = function.iter().cloned().collect::<TokenStream>().to_string().replace(' ', "");
+        let refuses = ["StartError::Log", "Self::Log", "refuse("].iter().any(|it| code.contains(it));
+        refuses && (code.contains("StartError") || code.contains("->Self"))
     });
-    let within = |function: std::ops::Range<usize>| {
-        literals.iter().filter(move |(at, _)| function.contains(at)).map(|(_, text)| text.clone())
-    };
-    refusing.flat_map(within).collect()
+    refusing.flat_map(messages).collect()
 }
 
 /// The words by which an operator finds a sentence: the first that belong together and are always the same.

@@ -169,7 +169,8 @@ async fn real_nodes_show_who_led_when() {
     // With a single subscriber, another test's thread could switch a line off for all.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(subscriber);
-    let nodes: [Node<Sum>; 3] = local::cluster(Sum::default).unwrap();
+    let nodes: [Node<Sum>; 3] =
+        local::cluster_with::<quorate::Raft, _, 3>(Sum::default, &quorate::Options::default()).unwrap();
     nodes[0].propose(1).await.unwrap();
     let first = nodes[0].wait_for_leader().await.unwrap();
     let at = nodes.iter().position(|node| node.id() == first).unwrap();

@@ -26,6 +26,7 @@ pub(crate) fn start() {
 
 /// The lines that hold all of these texts.
 pub(crate) fn lines_with(texts: &[&str]) -> usize {
+    assert!(START.is_completed(), "the test must call `journal::start` first");
     let written = WRITTEN.lock().unwrap();
     String::from_utf8_lossy(&written)
         .lines()

@@ -61,6 +61,7 @@ async fn an_address_that_was_set_and_leads_to_the_peer_counts() {
 
 #[tokio::test]
 async fn what_is_no_address_is_refused_at_once() {
+    crate::journal::start();
     let refused = Tcp::bind(1, [(1, "127.0.0.1")]).await.unwrap_err().to_string();
     assert!(refused.contains("it has no port; write 127.0.0.1:PORT"), "{refused}");
     let refused = Tcp::listen(":7000").await.unwrap_err().to_string();

@@ -37,7 +37,8 @@ fn a_backup_of_a_cluster_that_is_lost_begins_another() {
             "--id",
             &id.to_string(),
         ]);
-        let said = answer_of(restore.arg("--into").arg(cluster.data(id)));
+        let said =
+            answer_of(restore.args(crate::processes::engine_option()).arg("--into").arg(cluster.data(id)));
         assert!(said.as_ref().is_ok_and(|said| said.ends_with("Number of keys: 1.")), "{said:?}");
     }
     cluster.add_options(&["--cluster", "kv-2"]);

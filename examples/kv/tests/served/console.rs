@@ -80,6 +80,7 @@ fn what_the_libraries_warn_of_reaches_the_operator() {
 
 /// It sends on and on, and reads nothing.
 #[test]
+#[ignore = "waits for a minute"]
 fn a_client_that_reads_no_answers_is_logged() {
     let cluster = Cluster::assembled(&["--answers-bytes-max", "1MB"]);
     let mut client = None;

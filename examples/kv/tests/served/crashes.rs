@@ -1,10 +1,10 @@
 //! Members are killed. Acknowledged writes survive, and the other members continue.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::thread::scope;
+use std::time::Instant;
 
-use crate::processes::{Cluster, MEMBERS, TWO_ELECTION_TIMEOUTS, command};
+use crate::processes::{Cluster, MEMBERS, TWO_ELECTION_TIMEOUTS, command, wait_for};
 
 #[test]
 fn the_leader_dies_and_comes_back() {
@@ -35,29 +35,33 @@ fn only_requests_under_way_end_unknown_when_the_leader_dies() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let follower = leader % 3 + 1;
-    let stop = AtomicBool::new(false);
-    let (answered, unknown) = scope(|threads| {
+    let (stop, answered) = (AtomicBool::new(false), AtomicI64::new(0));
+    let unknown = scope(|threads| {
         let mut connection = cluster.connect(follower).expect("a follower serves");
-        let stop = &stop;
+        let (stop, answered) = (&stop, &answered);
         let writer = threads.spawn(move || {
-            let (mut answered, mut unknown) = (0_i64, 0_i64);
+            let mut unknown = 0_i64;
             while !stop.load(Ordering::Relaxed) {
                 match command(&["INCR", "n"]).query::<i64>(&mut connection) {
-                    Ok(_) => answered += 1,
+                    Ok(_) => _ = answered.fetch_add(1, Ordering::Relaxed),
                     Err(error) if error.code() == Some("CLUSTERDOWN") => {}
                     Err(error) if error.code() == Some("TIMEOUT") => unknown += 1,
                     Err(error) => panic!("{error}"),
                 }
             }
-            (answered, unknown)
+            unknown
         });
-        sleep(Duration::from_millis(500));
+        let wait_for_writes = || {
+            let enough = answered.load(Ordering::Relaxed) + 50;
+            wait_for("more writes", || (answered.load(Ordering::Relaxed) >= enough).then_some(()));
+        };
+        wait_for_writes();
         cluster.kill(leader);
-        cluster.leader();
-        sleep(Duration::from_millis(500));
+        wait_for_writes();
         stop.store(true, Ordering::Relaxed);
         writer.join().expect("the writer does not panic")
     });
+    let answered = answered.into_inner();
     // One connection without a pipeline has one request under way.
     assert!(unknown <= 1, "{unknown} requests ended unknown");
     let counted: i64 = cluster.ask(follower, &["GET", "n"]).expect("it reads");

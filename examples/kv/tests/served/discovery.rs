@@ -3,13 +3,13 @@
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate::{DefaultEngine, Engine};
 use tempfile::TempDir;
 
 use crate::processes::{command, connect, kv, wait_for};
 use crate::status_page::get_at;
 use tests::ports::free_ports;
 use tests::process::Process;
+use tests::selected;
 
 struct Machines {
     folder: TempDir,
@@ -33,7 +33,7 @@ impl Machines {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let seeds = self.peers[..3].iter().map(|port| address(*port)).collect::<Vec<_>>().join(",");
         let mut command = kv();
-        command.args(["node", "--engine", DefaultEngine::NAME.0, "--seeds", &seeds, "--expect", "3"]);
+        command.args(["node", "--engine", selected::name().0, "--seeds", &seeds, "--expect", "3"]);
         command.args(["--replace-after", "10", "--listen", &address(self.clients[at])]);
         command.args(["--peer-listen", &address(self.peers[peer]), "--http", &address(self.pages[at])]);
         command.arg("--data").arg(self.folder.path().join(at.to_string()));
@@ -63,7 +63,7 @@ fn they_form_a_cluster_follow_a_move_and_replace_the_dead() {
         acknowledged += 1;
     };
     write();
-    if !DefaultEngine::CAPABILITIES.membership_change {
+    if !selected::capabilities().membership_change {
         return;
     }
     let _fourth = machines.start(3, 3);

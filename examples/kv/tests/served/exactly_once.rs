@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::{Duration, Instant};
 
-use quorate::DefaultEngine;
 use testkit::Random;
 
 use crate::processes::{Cluster, MEMBERS, answer_of, wait_for};
-use tests::engines::{Needs, can_take};
+use tests::engines::Needs;
+use tests::selected;
 
 pub(crate) const SESSIONS: [&str; 2] = ["--client-listen", "{sessions}"];
 /// Clients that count at the same time, each on a counter of its own.
@@ -89,7 +89,7 @@ fn counters_count_exactly_once_through_kills_partitions_and_changes_of_leadershi
     let seed = u64::from(std::process::id());
     let mut dice = Random::new(seed);
     let hand_overs = "exactly_once::counters_count_exactly_once_through_kills_partitions_and_changes_of_leadership, hand-overs";
-    let hands_over = can_take::<DefaultEngine>(hand_overs, Needs::LeadershipTransfer);
+    let hands_over = selected::can_take(hand_overs, Needs::LeadershipTransfer);
     let faults = &FAULTS[..if hands_over { 4 } else { 3 }];
     let mut cluster = Cluster::start_wired(&SESSIONS);
     let (stop, answered) = (AtomicBool::new(false), [const { AtomicU64::new(0) }; CLIENTS]);

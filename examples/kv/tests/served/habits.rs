@@ -102,6 +102,7 @@ fn resident(cluster: &Cluster, id: u64) -> u64 {
 /// Nor is what a snapshot or the log still holds of them in the way.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "takes long"]
 fn memory_that_keys_took_is_given_back() {
     let cluster = Cluster::start();
     let mut connection = cluster.connect(1).unwrap();
@@ -122,6 +123,7 @@ fn memory_that_keys_took_is_given_back() {
 /// No client writes any more, or reads them. A member removes such keys a minute after they have expired.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "waits for a minute"]
 fn memory_that_ended_keys_took_is_given_back_while_the_cluster_rests() {
     const KEYS: usize = 100;
     let cluster = Cluster::start();

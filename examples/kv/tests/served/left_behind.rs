@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use tests::programs::build;
+use tests::programs::log_tool;
 
 use crate::processes::{Cluster, MEMBERS, command};
 
@@ -52,7 +52,7 @@ fn write_until_all_die(cluster: &mut Cluster, round: usize) -> Vec<(String, Stri
 
 #[test]
 fn kill_9_under_load_loses_nothing_and_leaves_folders_that_quorate_log_calls_clean() {
-    let tool = build(&["--package", "quorate-storage-file", "--features", "tool", "--bin", "quorate-log"]);
+    let tool = log_tool();
     let mut cluster = Cluster::start();
     for (round, reader) in MEMBERS.into_iter().enumerate() {
         let answered = write_until_all_die(&mut cluster, round);

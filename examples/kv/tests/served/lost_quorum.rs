@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate::{DefaultEngine, Engine};
+use tests::selected;
 
 use crate::processes::kv;
 use crate::processes::{Cluster, MEMBERS, answer_of};
@@ -57,7 +57,7 @@ fn what_is_left_of_two_lost_disks_serves_on_and_grows_back_to_three() {
     let refused = into("00").unwrap_err();
     assert!(refused.contains("was not accepted for its disk"), "{refused}");
     cluster.add_options(&["--cluster", "kv-2"]);
-    if DefaultEngine::CAPABILITIES.membership_change {
+    if selected::capabilities().membership_change {
         into(store).unwrap();
         cluster.start_member(1);
         assert_eq!(cluster.contents(1), contents);

@@ -1,4 +1,6 @@
 //! kv as its users meet it: real processes, real sockets, the Redis protocol.
+//!
+//! These tests run on the engine that `QUORATE_ENGINE` names.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

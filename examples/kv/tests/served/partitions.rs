@@ -3,14 +3,14 @@
 
 use std::process::{Command, Stdio};
 
-use quorate::{DefaultEngine, Engine};
 use redis::{Connection, RedisResult};
 use tempfile::TempDir;
 
 use crate::processes::kv;
 use crate::processes::{MEMBERS, command, connect, wait_for};
-use tests::engines::{Needs, can_take};
+use tests::engines::Needs;
 use tests::process::Process;
+use tests::selected;
 
 /// Namespaces, cables and a bridge between them. All of it goes away in the end.
 struct Network {
@@ -66,7 +66,7 @@ impl Network {
         let (program, at) = (kv(), self.subnet());
         let mut member = Command::new("ip");
         member.args(["netns", "exec", &format!("q{}n{id}", self.number)]).arg(program.get_program());
-        member.args(["node", "--engine", DefaultEngine::NAME.0, "--id", &id.to_string()]);
+        member.args(["node", "--engine", selected::name().0, "--id", &id.to_string()]);
         member.args(["--listen", &format!("{at}.{id}:6379")]);
         member.args(["--peer-listen", "0.0.0.0:7000", "--data"]).arg(folder.path().join(id.to_string()));
         for peer in MEMBERS {
@@ -111,7 +111,7 @@ impl Drop for Network {
 #[test]
 fn a_leader_whose_cable_is_pulled_gives_way_and_comes_back() {
     let name = "partitions::a_leader_whose_cable_is_pulled_gives_way_and_comes_back";
-    if !can_take::<DefaultEngine>(name, Needs::Leader) {
+    if !selected::can_take(name, Needs::Leader) {
         return;
     }
     let folder = TempDir::new().expect("a folder for the test");

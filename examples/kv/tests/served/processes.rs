@@ -14,10 +14,17 @@ use tempfile::TempDir;
 use crate::wires::Wires;
 use tests::ports::free_ports;
 use tests::process::Process;
+use tests::selected;
 
 /// The program under test.
 pub(crate) fn kv() -> Command {
     Command::new(env!("CARGO_BIN_EXE_quorate-kv"))
+}
+
+/// Returns the option that selects the engine of this test. kv needs no option for its default engine.
+pub(crate) fn engine_option() -> Vec<&'static str> {
+    let name = selected::name();
+    if name == DefaultEngine::NAME { Vec::new() } else { vec!["--engine", name.0] }
 }
 
 /// The ids of the members.
@@ -82,7 +89,7 @@ impl Cluster {
         for id in MEMBERS {
             wait_for("each to serve reads", || self.ask::<Option<String>>(id, &["GET", "nothing"]).ok());
         }
-        println!("engine {}", DefaultEngine::NAME);
+        println!("engine {}", selected::name());
         self
     }
 
@@ -124,7 +131,7 @@ impl Cluster {
     fn command_as(&self, subcommand: &str, id: u64, members: &[u64]) -> Command {
         let at = |port: u16| format!("127.0.0.1:{port}");
         let mut command = kv();
-        command.args([subcommand, "--engine", DefaultEngine::NAME.0, "--id", &id.to_string()]);
+        command.args([subcommand, "--engine", selected::name().0, "--id", &id.to_string()]);
         command.arg("--data").arg(self.data(id));
         command.args(["--listen", &at(self.client_port(id)), "--peer-listen", &at(self.peer_port(id))]);
         let peer = |peer: &u64| {
@@ -253,10 +260,10 @@ impl Cluster {
 
     /// Waits until a running member leads, and returns it; on an engine without leaders, any.
     pub(crate) fn leader(&self) -> u64 {
-        let decides = if DefaultEngine::CAPABILITIES.leader { "leader" } else { "peer" };
+        let decides = if selected::capabilities().leader { "leader" } else { "peer" };
         let leads = || self.members.keys().copied().find(|id| self.info(*id, "quorate_role") == decides);
         let leader = wait_for("a leader", leads);
-        assert_eq!(self.info(leader, "engine"), DefaultEngine::NAME.0);
+        assert_eq!(self.info(leader, "engine"), selected::name().0);
         leader
     }
 

@@ -1,10 +1,10 @@
 //! What a connection may ask its queries to have seen, and what it gets when the others are gone.
 
-use quorate::DefaultEngine;
 use redis::{Connection, RedisResult};
 
 use crate::processes::{Cluster, MEMBERS, command, wait_for};
-use tests::engines::{Needs, can_take};
+use tests::engines::Needs;
+use tests::selected;
 
 fn say<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> RedisResult<A> {
     command(&line.split(' ').collect::<Vec<_>>()).query(connection)
@@ -36,7 +36,7 @@ fn each_level_is_taken_and_a_wrong_one_is_refused() {
 #[test]
 fn a_leader_answers_from_its_lease_without_followers() {
     let name = "read_levels::a_leader_answers_from_its_lease_without_followers";
-    if !can_take::<DefaultEngine>(name, Needs::Leader) {
+    if !selected::can_take(name, Needs::Leader) {
         return;
     }
     let cluster = Cluster::start_with(&["--lease-drift-ppm", "1000", "--election-timeout-ms", "8000"]);

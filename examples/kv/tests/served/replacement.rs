@@ -1,14 +1,13 @@
 //! Members come and go by the commands of docs/membership.md, while clients write and read.
 
 use std::path::Path;
-use std::thread::{scope, sleep};
+use std::thread::scope;
 use std::time::{Duration, Instant};
-
-use quorate::{DefaultEngine, Engine};
 
 use crate::load::Load;
 use crate::processes::{Cluster, MEMBERS, wait_for};
-use tests::engines::{Needs, can_take};
+use tests::engines::Needs;
+use tests::selected;
 
 const CLIENTS: u64 = 4;
 /// The longest election timeout of these members. Long, so that no election is caused by a busy machine, and an unexpected one is noticed.
@@ -16,7 +15,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether the engine can take this test, or this part of one.
 fn can_change_members(test: &str) -> bool {
-    can_take::<DefaultEngine>(&format!("replacement::{test}"), Needs::MembershipChange)
+    selected::can_take(&format!("replacement::{test}"), Needs::MembershipChange)
 }
 
 #[test]
@@ -164,8 +163,6 @@ fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
     let leader = cluster.leader();
     let (silent, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.kill(silent);
-    // Until then the leader takes it for one that answers.
-    sleep(Duration::from_secs(2));
     let id = needed.to_string();
     let refused = cluster.admin(leader, &["remove", &id]).unwrap_err();
     let named = format!("ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force");
@@ -216,7 +213,7 @@ fn what_an_operator_gets_wrong_is_answered_with_what_to_do() {
     assert!(usage.contains("ADMIN MEMBERS, STATUS, ADD id host:port"), "{usage}");
     let inside = cluster.ask::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();
     assert_eq!(inside.lines().count(), 3, "{inside}");
-    let leaders = usize::from(DefaultEngine::CAPABILITIES.leader);
+    let leaders = usize::from(selected::capabilities().leader);
     assert_eq!(inside.matches(", leads").count(), leaders, "{inside}");
     if can_change_members("what_an_operator_gets_wrong_is_answered_with_what_to_do, of members") {
         assert!(refused(&["promote", "9"]).contains("node 9 is no member; add it first"));

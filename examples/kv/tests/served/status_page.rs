@@ -3,10 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use quorate::{DefaultEngine, Engine};
-
 use tempfile::NamedTempFile;
 use tests::ports::free_ports;
+use tests::selected;
 
 use crate::console::told;
 use crate::processes::{Cluster, MEMBERS, PATIENCE, answer_of, wait_for};
@@ -51,7 +50,7 @@ fn each_member_shows_its_status_and_the_missing_members() {
     let gone = MEMBERS.into_iter().find(|id| *id != asked).expect("there are three");
     cluster.kill(gone);
     let is_missed = |status: &String| {
-        let mends = !DefaultEngine::CAPABILITIES.leader || status.contains(&format!(" remove {gone}\""));
+        let mends = !selected::capabilities().leader || status.contains(&format!(" remove {gone}\""));
         status.contains("\"state\":\"degraded\"") && status.contains("\"connection\":\"closed\"") && mends
     };
     wait_for("the page to name the missing member", || {
@@ -60,7 +59,7 @@ fn each_member_shows_its_status_and_the_missing_members() {
 
     let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("there are three");
     cluster.kill(last);
-    let reason = if DefaultEngine::CAPABILITIES.leader { "majority" } else { "" };
+    let reason = if selected::capabilities().leader { "majority" } else { "" };
     let is_unready = |answer: &String| answer.contains(" 503 ") && answer.contains(reason);
     wait_for("a member alone to be unready", || get(&cluster, asked, "/ready").filter(is_unready));
     assert!(get(&cluster, asked, "/health").expect("it answers").contains(" 200 "), "it runs");

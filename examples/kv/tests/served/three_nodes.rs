@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 
-use quorate::{DefaultEngine, Engine};
 use redis::Connection;
 use tempfile::TempDir;
 
 use crate::processes::{command, connect, kv};
 use tests::ports::free_ports;
 use tests::process::Process;
+use tests::selected;
 
 /// Three nodes, for clients at `first_port` and the two ports after it.
 struct Trio {
@@ -23,7 +23,11 @@ impl Trio {
     /// Starts them and reads what they say until they serve.
     fn start(data: &Path, first_port: u16) -> Self {
         let mut starting = kv();
-        starting.arg("--data").arg(data).args(["--port", &first_port.to_string()]);
+        starting
+            .args(crate::processes::engine_option())
+            .arg("--data")
+            .arg(data)
+            .args(["--port", &first_port.to_string()]);
         let mut process = Process::start(starting.stdout(Stdio::piped()));
         let said = BufReader::new(process.0.stdout.take().expect("its output is piped")).lines();
         Self { process, said, first_port }
@@ -43,7 +47,7 @@ impl Trio {
         let (leads, advice) = said.split_once("; ").expect("the leader, and what to do");
         let is_led = leads.starts_with("node ") && leads.ends_with(" leads");
         assert!(
-            if DefaultEngine::CAPABILITIES.leader { is_led } else { leads == "all decide, nobody leads" },
+            if selected::capabilities().leader { is_led } else { leads == "all decide, nobody leads" },
             "{said}"
         );
         assert_eq!(advice, format!("try: redis-cli -p {} set greeting hello", self.first_port));
@@ -90,6 +94,7 @@ fn they_serve_stop_and_know_everything_after_a_restart() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn redis_benchmark_completes_on_each_without_an_error() {
     if Command::new("redis-benchmark").arg("--version").output().is_err() {
         println!("skipped: redis-benchmark is not installed");

@@ -1,9 +1,6 @@
 //! Learners, addresses, and removals by force.
 
-use std::time::Duration;
-
 use quorate::{LocalNetwork, NodeId};
-use tokio::time::sleep;
 
 use crate::{cluster, cluster_on, endpoints, until, wait_for};
 
@@ -34,8 +31,6 @@ async fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
     let network = LocalNetwork::new();
     let nodes = cluster_on(&network).await;
     network.isolate(3);
-    // Until an election timeout has passed, the leader takes it for one that answers.
-    sleep(Duration::from_secs(5)).await;
     let endpoints = endpoints(&nodes[..2]);
     let (nodes, listeners): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
     assert_eq!(until(&endpoints, "remove 2 --yes", "node 3 does not answer").await.0, 1);

@@ -52,6 +52,7 @@ fn hunt<E: Engine>(law: Law, bug: &'static str, mut seeds: impl Iterator<Item = 
 }
 
 #[test]
+#[ignore = "takes long"]
 fn each_law_alone_catches_its_seeded_bugs() {
     for (law, bug, what) in BUGS {
         // Every fourth seed has the same kind of plan.

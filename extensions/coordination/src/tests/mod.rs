@@ -107,7 +107,7 @@ fn simulate<E: Engine>(seed: u64) -> Report {
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
         let (told, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
         panic!(
-            "{told}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults",
+            "{told}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
             failed.0.property, failed.0.what
         )
     })
@@ -149,6 +149,7 @@ fn the_laws_hold_under_all_faults_on_multi_paxos() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_laws_hold_under_all_faults_on_leaderless_paxos() {
     sample::<Paxos>();
 }

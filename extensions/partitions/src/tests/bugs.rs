@@ -35,6 +35,7 @@ const BUGS: &[Bug] = &[
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
 
 #[test]
+#[ignore = "takes long"]
 fn each_seeded_bug_breaks_its_law() {
     for (bug, law, story) in BUGS {
         mutation::ON.set(Some(bug));

@@ -87,6 +87,7 @@ fn assert_caught(ground: Ground, (bug, law, first): Bug, seeds: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn each_seeded_bug_breaks_its_law() {
     ON_THE_MODEL.into_iter().for_each(|bug| assert_caught(Ground::Model, bug, 500));
 }
@@ -99,6 +100,7 @@ fn seeded_bugs_break_their_laws_on_real_partitions_too() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn each_of_the_other_bugs_spoils_its_story() {
     for (bug, story) in IN_STORIES {
         assert!(with(bug, || std::panic::catch_unwind(story)).is_err(), "{bug} is not noticed");

@@ -1,4 +1,4 @@
-//! etcd and `examples/kv`, each over its own protocol: puts and linearizable gets. `etcd.sh` starts both and calls this.
+//! etcd and `examples/kv`, each over its own protocol: puts and linearizable gets. `cargo xtask bench etcd` starts both and calls this.
 
 mod etcd;
 mod redis;

@@ -1,0 +1,154 @@
+//! All machines get new addresses at once, and the members are started with today's list. From then on they need none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::{
+    ApplyContext, Engine, Error, FileLog, FileLogOptions, Node, NodeId, Options, Raft, StateMachine, Tcp,
+    snapshot_with_serde,
+};
+use tests::ports::free_ports;
+use tests::stop;
+use tokio::time::{sleep, timeout};
+
+/// Numbers, each of which may come twice.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Numbers(BTreeSet<u64>);
+
+impl StateMachine for Numbers {
+    type Command = u64;
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, number: u64) {
+        self.0.insert(number);
+    }
+
+    snapshot_with_serde!();
+}
+
+type Addresses = BTreeMap<u64, String>;
+
+fn addresses<const N: usize>(members: [u64; N]) -> Addresses {
+    members.into_iter().zip(free_ports::<N>().map(|port| format!("127.0.0.1:{port}"))).collect()
+}
+
+/// A member that is started with these addresses. The first one bootstraps the cluster.
+async fn start(dir: &Path, id: u64, peers: &Addresses) -> Node<Numbers> {
+    run::<Raft>(dir, id, &[1], Tcp::bind(id, peers).await.unwrap())
+}
+
+fn run<E: Engine>(dir: &Path, id: u64, initial_members: &[u64], transport: Tcp) -> Node<Numbers> {
+    let node = Node::builder("numbers", id, initial_members.iter().copied(), Numbers::default());
+    let node = if initial_members.contains(&id) { node } else { node.join() };
+    let log = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
+    node.storage(FileLog::open_with(dir.join(id.to_string()), log).unwrap())
+        .transport(transport)
+        .engine::<E>()
+        // The last member to stop waits half as long for another to take over.
+        .options(Options { request_deadline: Duration::from_secs(2), ..Options::default() })
+        .start()
+        .unwrap()
+}
+
+/// Asks until it is done: on a busy machine a request may take longer than its deadline.
+async fn done<T>(ask: impl AsyncFn() -> Result<T, Error>) -> T {
+    loop {
+        match ask().await {
+            Ok(answer) => return answer,
+            Err(_) => sleep(Duration::from_millis(20)).await,
+        }
+    }
+}
+
+/// Three members whose addresses are in the log: the initial member was replaced.
+async fn replaced(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
+    let initial_member = start(dir, 1, at).await;
+    done(async || initial_member.propose(1).await).await;
+    let mut members = Vec::new();
+    for id in [2, 3, 4] {
+        members.push(start(dir, id, at).await);
+        done(async || initial_member.add_learner(id, format!("tcp://{}/", at[&id])).await).await;
+        let membership = initial_member.members().await.unwrap();
+        assert_eq!(membership.address(NodeId(id)), Some(at[&id].as_str()), "as members take it");
+        done(async || initial_member.promote(id).await).await;
+    }
+    let is_removed = async || match members[0].remove(1).await {
+        Err(Error::Refused { reason }) if reason.contains("no member") => Ok(()),
+        other => other,
+    };
+    done(is_removed).await;
+    initial_member.shutdown().await;
+    members
+}
+
+#[tokio::test]
+async fn a_cluster_serves_again_after_all_its_machines_have_moved() {
+    let dir = tempfile::tempdir().unwrap();
+    let served = async {
+        stop(replaced(dir.path(), &addresses([1, 2, 3, 4])).await).await;
+        let now = addresses([2, 3, 4]);
+        let mut members = Vec::new();
+        for id in now.keys() {
+            members.push(start(dir.path(), *id, &now).await);
+        }
+        for (member, number) in members.iter().zip(2..) {
+            done(async || member.propose(number).await).await;
+        }
+        done(async || members[0].read(|numbers| numbers.0.clone()).await).await
+    };
+    let numbers = timeout(Duration::from_secs(60), served).await.expect("it serves again");
+    assert_eq!(numbers, BTreeSet::from([1, 2, 3, 4]));
+}
+
+/// Initial members that are started with these addresses. Returns once the log of each has them.
+async fn founded<E: Engine>(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
+    let mut members = Vec::new();
+    for id in at.keys() {
+        members.push(run::<E>(dir, *id, &[1, 2, 3], Tcp::bind(*id, at).await.unwrap()));
+    }
+    for member in &members {
+        let is_found = async |id: u64| member.members().await.unwrap().address(NodeId(id)) == Some(&*at[&id]);
+        for id in at.keys() {
+            while !is_found(*id).await {
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+    }
+    members
+}
+
+/// No initial member was added or moved, so no operator has given its address to the cluster.
+async fn initial_members_need_no_list_after_their_first_start<E: Engine>() {
+    let dir = tempfile::tempdir().unwrap();
+    let served = async {
+        let first = addresses([1, 2, 3]);
+        let members = founded::<E>(dir.path(), &first).await;
+        let taken = members[0].add_learner(4, first[&2].clone()).await.unwrap_err().to_string();
+        assert!(taken.contains("node 2 is found at"), "{taken}");
+        stop(members).await;
+        let now = addresses([1, 2, 3]);
+        stop(founded::<E>(dir.path(), &now).await).await;
+        let mut members = Vec::new();
+        for (id, address) in &now {
+            let nobody: [(u64, String); 0] = [];
+            let transport = Tcp::listen(address).await.unwrap().with_peers(*id, nobody);
+            members.push(run::<E>(dir.path(), *id, &[1, 2, 3], transport));
+        }
+        for (member, number) in members.iter().zip(1..) {
+            done(async || member.propose(number).await).await;
+        }
+    };
+    timeout(Duration::from_secs(60), served).await.expect("it serves again");
+}
+
+#[tokio::test]
+async fn initial_members_on_raft_need_no_list_after_their_first_start() {
+    initial_members_need_no_list_after_their_first_start::<Raft>().await;
+}
+
+#[cfg(feature = "multi-paxos")]
+#[tokio::test]
+async fn initial_members_on_multi_paxos_need_no_list_after_their_first_start() {
+    initial_members_need_no_list_after_their_first_start::<quorate::MultiPaxos>().await;
+}

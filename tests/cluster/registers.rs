@@ -1,0 +1,231 @@
+//! Registers on files: a node loses its disk, and comes back with what the others hold.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
+use quorate::{
+    Batch, FileLog, Identity, LocalNetwork, LogStorage, MemoryLog, MemoryReader, Recovered, Room, StartError,
+    StorageError, SystemClock, WriteSeq,
+};
+use tests::{imagined::Imagined, watched::Watched};
+
+async fn start(
+    network: &LocalNetwork,
+    folder: &Path,
+    node: u64,
+    members: [u64; 3],
+) -> Result<Registers, StartError> {
+    let keepers = RegistersConfig::new("registers", node, members).deadline(Duration::from_secs(1));
+    let log = FileLog::open(folder.join(node.to_string())).unwrap();
+    Registers::start(keepers, log, network.transport(node), SystemClock::new()).await
+}
+
+/// Stops a node, and waits until its task has released the log.
+async fn stop(node: Registers, directory: &Path, id: u64) {
+    drop(node);
+    let log = directory.join(id.to_string());
+    tests::wait_while(|| matches!(FileLog::open(&log), Err(StorageError::Locked { .. }))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let all = [1, 2, 3];
+    let one = start(&network, dir.path(), 1, all).await.unwrap();
+    let two = start(&network, dir.path(), 2, all).await.unwrap();
+    let alone = one.read("a").await.unwrap_err();
+    assert!(alone.to_string().ends_with("node 3 has not answered; start it"), "{alone}");
+
+    let three = start(&network, dir.path(), 3, all).await.unwrap();
+    // So many that the journal is written anew in between.
+    for number in 0..5000 {
+        one.change("count", Change::Put(number.to_string().into())).await.unwrap();
+    }
+    stop(three, dir.path(), 3).await;
+    one.change("a", Change::Put("kept".into())).await.unwrap();
+
+    // Only node 1 remembers, and it is away: the nodes that forgot answer nothing.
+    stop(two, dir.path(), 2).await;
+    std::fs::remove_dir_all(dir.path().join("2")).unwrap();
+    stop(one, dir.path(), 1).await;
+    let two = start(&network, dir.path(), 2, all).await.unwrap();
+    let three = start(&network, dir.path(), 3, all).await.unwrap();
+    assert!(matches!(two.read("a").await, Err(RegisterError::TakesNoPart { .. })));
+    assert_eq!(three.read("a").await, Err(RegisterError::NotDone));
+
+    let one = start(&network, dir.path(), 1, all).await.unwrap();
+    while two.read("a").await.is_err() {}
+    stop(one, dir.path(), 1).await;
+    assert_eq!(two.read("a").await.unwrap().value, Some("kept".into()));
+    assert_eq!(three.read("count").await.unwrap().version, 5000);
+
+    stop(two, dir.path(), 2).await;
+    let refused = start(&network, dir.path(), 2, [1, 2, 4]).await.unwrap_err();
+    assert!(refused.to_string().contains("name the former ones"), "{refused}");
+    let two = start(&network, dir.path(), 2, all).await.unwrap();
+    assert_eq!(two.read("a").await.unwrap().value, Some("kept".into()), "it is known by its new disk");
+}
+
+/// A log on a disk that the test controls.
+struct Told {
+    log: MemoryLog,
+    does: Arc<AtomicU8>,
+}
+
+const WORKS: u8 = 0;
+const IS_FULL: u8 = 1;
+const PANICS: u8 = 2;
+
+impl LogStorage for Told {
+    type Reader = MemoryReader;
+
+    fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
+        self.log.attach(identity)
+    }
+
+    fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
+        assert!(self.does.load(Ordering::Relaxed) != PANICS, "the disk has fallen out");
+        self.log.submit(seq, batch)
+    }
+
+    fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
+        self.log.poll_durable(cx)
+    }
+
+    fn room(&self) -> Room {
+        if self.does.load(Ordering::Relaxed) == IS_FULL { Room::Scarce } else { Room::Ample }
+    }
+
+    fn reader(&self) -> MemoryReader {
+        self.log.reader()
+    }
+}
+
+async fn refusal(config: impl Into<RegistersConfig>) -> String {
+    let transport = LocalNetwork::new().transport(1);
+    Registers::start(config, MemoryLog::new(), transport, SystemClock::new()).await.unwrap_err().to_string()
+}
+
+#[tokio::test]
+async fn a_wait_outside_of_its_range_is_refused_with_name_value_and_range() {
+    let config = RegistersConfig::new("registers", 1, [1]);
+    assert_eq!(
+        refusal(config.clone().retry_after(Duration::ZERO)).await,
+        "the option retry_after is 0ns; it may be 1 ms to 1_000_000 days (100 ms by default)"
+    );
+    let refused = refusal(config.deadline(Duration::MAX)).await;
+    assert!(refused.starts_with("the option deadline is 18446744073709551615."), "{refused}");
+}
+
+#[tokio::test]
+#[allow(deprecated, reason = "the released options")]
+async fn the_released_options_have_the_same_defaults_and_checks() {
+    use quorate::registers::{Keepers, Timeouts};
+
+    let keepers = Keepers::new("registers", 1, [1]);
+    assert_eq!(keepers.times, Timeouts::default());
+    assert_eq!(RegistersConfig::from(keepers.clone()), RegistersConfig::new("registers", 1, [1]));
+    let times = Timeouts { deadline: Duration::from_nanos(7), ..keepers.times };
+    let refused = refusal(Keepers { times, ..keepers }).await;
+    assert!(refused.starts_with("the option deadline is 7ns"), "{refused}");
+}
+
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+#[tokio::test(start_paused = true)]
+async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
+    let mut options = Vec::new();
+    let _ = RegistersConfig::default().choose(&mut |option, range| {
+        // Nodes that repeat a lost message after a year serve no request before.
+        let most = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
+        options.extend([(option, *range.start()), (option, most)]);
+        None
+    });
+    assert!(options.len() >= 4, "{options:?}");
+    for (name, value) in options {
+        let (network, clock, done) = (LocalNetwork::new(), Imagined::begin(), Arc::new(AtomicU64::new(0)));
+        let mut nodes = Vec::new();
+        for id in 1..=3_u64 {
+            let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
+            let config = config.choose(&mut |option, _| (option == name).then_some(value));
+            let (writes, frames) = (done.clone(), done.clone());
+            let log = Watched(MemoryLog::new(), move |_: &_| {
+                writes.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            });
+            let transport = Watched(network.transport(id), move |_, _: &_| {
+                frames.fetch_add(1, Ordering::Relaxed);
+            });
+            nodes.push(Registers::start(config, log, transport, clock.clone()).await.unwrap());
+        }
+        // The first node has asked for the others before they were there.
+        tokio::time::sleep(RETRY_MAX * 2).await;
+        for (node, version) in nodes.iter().zip(1..) {
+            let changed = node.change("a", Change::Put("b".into())).await;
+            assert_eq!(changed.map(|answer| answer.version), Ok(version), "{name} of {value}");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(done.swap(0, Ordering::Relaxed) > 0);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(done.load(Ordering::Relaxed), 0, "writes and frames at rest, with {name} of {value}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_and_the_end_of_a_node_are_reported() {
+    let (network, does) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
+    let mut keepers = Vec::new();
+    for id in 1..=3_u64 {
+        let log = Told { log: MemoryLog::new(), does: if id == 1 { does.clone() } else { Arc::default() } };
+        let settings = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
+        keepers
+            .push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
+    }
+    let put = |value: &'static str| Change::Put(value.into());
+    while keepers[0].change("a", put("1")).await.is_err() {}
+
+    does.store(IS_FULL, Ordering::Relaxed);
+    assert_eq!(keepers[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
+    let named = Registers::new_change_id().unwrap();
+    let again = keepers[0].retry_change("a", named, put("1")).await;
+    assert_eq!(again, Err(RegisterError::Unknown), "it may have happened the first time");
+    assert_eq!(keepers[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
+    does.store(WORKS, Ordering::Relaxed);
+    assert_eq!(keepers[0].change("a", put("3")).await.unwrap().version, 3);
+
+    assert_eq!(keepers[0].stopped(), None);
+    does.store(PANICS, Ordering::Relaxed);
+    assert_eq!(keepers[0].change("a", put("4")).await, Err(RegisterError::Stopped));
+    let why = keepers[0].stopped().unwrap();
+    assert_eq!(&*why, "a part of it panicked: the disk has fallen out");
+}
+
+/// Two keepers of different clusters at each other's addresses: neither would find a majority, and both say why.
+#[cfg(feature = "tcp")]
+#[tokio::test]
+async fn the_refusal_of_a_keeper_is_reported() {
+    use quorate::{Tcp, TcpListener};
+
+    let listeners = [Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap()];
+    let peers: Vec<_> = (1_u64..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
+    let mut keepers = Vec::new();
+    for ((id, cluster), listener) in [(1_u64, "north"), (2, "south")].into_iter().zip(listeners) {
+        let settings = RegistersConfig::new(cluster, id, [1_u64, 2]);
+        let transport = listener.with_peers(id, peers.clone());
+        let keeper = Registers::start(settings, MemoryLog::new(), transport, SystemClock::new());
+        keepers.push(keeper.await.unwrap());
+    }
+    for keeper in &keepers {
+        let refusal = loop {
+            if let Some(refusal) = keeper.connections().into_iter().find_map(|peer| peer.refusal) {
+                break refusal;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        };
+        assert!(refusal.reason.contains("belongs to the cluster"), "{}", refusal.reason);
+    }
+}

@@ -1,0 +1,83 @@
+//! Services that state no version, and change an enum inside their commands.
+
+use std::marker::PhantomData;
+
+use quorate::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use tests::stop;
+
+use super::Members;
+use super::unstated::refused;
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Due {
+    Now,
+    Within { hours: u8 },
+}
+
+/// Its second variant is another one.
+#[derive(Clone, Serialize, Deserialize)]
+enum Changed {
+    Now,
+    Within { hours: u16 },
+}
+
+/// There is a third one.
+#[derive(Clone, Serialize, Deserialize)]
+enum Longer {
+    Now,
+    Within { hours: u8 },
+    Never,
+}
+
+/// Counts jobs.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(bound = "")]
+struct Jobs<D>(u64, PhantomData<fn() -> D>);
+
+impl<D: Serialize + DeserializeOwned + Clone + Send + 'static> StateMachine for Jobs<D> {
+    type Command = (String, Option<D>);
+    type Response = u64;
+
+    fn apply(&mut self, _at: ApplyContext, _: (String, Option<D>)) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    snapshot_with_serde!();
+}
+
+const fn none<D>() -> Jobs<D> {
+    Jobs(0, PhantomData)
+}
+
+fn job<D>(due: D) -> (String, Option<D>) {
+    ("a".to_owned(), Some(due))
+}
+
+/// Each variant counts, not only the first: the others would stop at the one that has changed.
+pub(crate) async fn an_enum_inside_a_command_may_grow_but_not_change<E: Engine>() {
+    let members = Members::new();
+    let [one, two, three] = [1, 2, 3].map(|id| members.start::<_, E>(id, none::<Due>()).unwrap());
+    assert_eq!(three.propose(job(Due::Now)).await, Ok(1));
+    three.shutdown().await;
+
+    let three = members.start::<_, E>(3, none::<Changed>()).unwrap();
+    for due in [Changed::Within { hours: 300 }, Changed::Now] {
+        let why = refused(&three, job(due)).await;
+        assert!(why.contains("commands of another form than node 1 and node 2"), "{why}");
+    }
+    three.shutdown().await;
+
+    let three = members.start::<_, E>(3, none::<Longer>()).unwrap();
+    assert!(
+        refused(&three, job(Longer::Never)).await.contains("does not know this command; upgrade it first")
+    );
+    assert_eq!(three.propose(job(Longer::Within { hours: 1 })).await, Ok(2));
+    assert_eq!(three.propose(job(Longer::Now)).await, Ok(3));
+    assert_eq!(one.propose(job(Due::Within { hours: 1 })).await, Ok(4));
+    stop([one, two]).await;
+    three.shutdown().await;
+}

@@ -1,0 +1,319 @@
+//! A service that changes: its second version has another command and a longer state, and reaches one member after the other. And one
+//! that begins with a backup.
+
+/// A state machine of jobs that states no version, for the enum `Command` beside it: the job that each command adds.
+macro_rules! jobs_with {
+    ($($pattern:pat => $job:expr,)+) => {
+        #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+        pub(super) struct Jobs {
+            pub(super) waiting: Vec<String>,
+        }
+
+        impl quorate::StateMachine for Jobs {
+            type Command = Command;
+            type Response = u64;
+
+            fn apply(&mut self, _at: quorate::ApplyContext, command: Command) -> u64 {
+                self.waiting.push(match command { $($pattern => $job,)+ });
+                self.waiting.len() as u64
+            }
+
+            quorate::snapshot_with_serde!();
+        }
+    };
+}
+
+mod given_state;
+mod inner;
+mod unstated;
+
+use std::time::Duration;
+
+use quorate::{
+    Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, Options, RecoveryMode, StartError,
+    StateMachine, Timing,
+};
+use tempfile::TempDir;
+use tests::nodes::local_node;
+use tests::stop;
+use tokio::time::{sleep, timeout};
+
+use self::given_state::{
+    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
+    a_state_given_at_the_bootstrap_reaches_new_nodes, a_state_given_to_all_initial_members_reaches_new_nodes,
+    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
+    initial_members_keep_the_state_they_bootstrapped_with,
+    initial_members_with_different_states_do_not_bootstrap,
+};
+use self::inner::an_enum_inside_a_command_may_grow_but_not_change;
+use self::unstated::{
+    a_command_that_others_cannot_read_stops_no_node,
+    another_command_waits_until_all_know_it_and_the_old_ones_go_on,
+};
+
+/// Runs every test on one engine, each within a runtime and three minutes.
+macro_rules! on_engine {
+    ($name:ident, $engine:ty, $($test:ident,)+) => {
+        mod $name {
+            $(#[test]
+            fn $test() {
+                tests::in_time(180, super::$test::<$engine>());
+            })+
+        }
+    };
+}
+
+tests::on_every_engine! { on_engine:
+    a_command_with_another_field_waits_until_the_last_member_is_upgraded,
+    a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that,
+    a_cluster_that_begins_with_a_later_version_serves_its_first_request,
+    what_needs_a_later_version_ends_where_no_cluster_is,
+    a_state_given_to_all_initial_members_reaches_new_nodes,
+    a_state_given_at_the_bootstrap_reaches_new_nodes,
+    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
+    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
+    initial_members_keep_the_state_they_bootstrapped_with,
+    a_command_that_others_cannot_read_stops_no_node,
+    another_command_waits_until_all_know_it_and_the_old_ones_go_on,
+    an_enum_inside_a_command_may_grow_but_not_change,
+    initial_members_with_different_states_do_not_bootstrap,
+}
+
+const SHORT_SEGMENTS: FileLogOptions =
+    FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
+
+/// Jobs, as the service was first released.
+mod first {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    pub(super) enum Command {
+        Add { job: String },
+    }
+
+    jobs_with!(Command::Add { job } => job,);
+}
+
+/// The same with urgent jobs.
+mod second {
+    use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+    use serde::{Deserialize, Serialize};
+
+    use super::first;
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) enum Command {
+        Add { job: String },
+        AddUrgent { job: String, urgency: u8 },
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    pub(super) struct Jobs {
+        pub(super) waiting: Vec<(String, u8)>,
+        pub(super) urgent: u64,
+    }
+
+    impl From<Jobs> for first::Jobs {
+        fn from(jobs: Jobs) -> Self {
+            Self { waiting: jobs.waiting.into_iter().map(|(job, _)| job).collect() }
+        }
+    }
+
+    impl From<first::Jobs> for Jobs {
+        fn from(jobs: first::Jobs) -> Self {
+            Self { waiting: jobs.waiting.into_iter().map(|job| (job, 0)).collect(), urgent: 0 }
+        }
+    }
+
+    impl StateMachine for Jobs {
+        type Command = Command;
+        type Response = u64;
+
+        fn apply(&mut self, _at: ApplyContext, command: Command) -> u64 {
+            match command {
+                Command::Add { job } => self.waiting.push((job, 0)),
+                Command::AddUrgent { job, urgency } => {
+                    self.waiting.push((job, urgency));
+                    self.urgent += 1;
+                }
+            }
+            self.waiting.len() as u64
+        }
+
+        fn machine_version(&self) -> u32 {
+            1
+        }
+
+        fn version_needed(command: &Command) -> u32 {
+            match command {
+                Command::Add { .. } => 0,
+                Command::AddUrgent { .. } => 1,
+            }
+        }
+
+        snapshot_with_serde!(0 => first::Jobs, 1 => Self);
+    }
+}
+
+/// Members that restart often need not wait long for the next leader.
+const BRISK: Timing = Timing {
+    heartbeat: Duration::from_millis(30),
+    election_timeout_min: Duration::from_millis(300),
+    election_timeout_max: Duration::from_millis(600),
+};
+
+/// Three members, each with its files in a folder of its own.
+struct Members {
+    dir: TempDir,
+    network: LocalNetwork,
+}
+
+impl Members {
+    fn new() -> Self {
+        Self { dir: tempfile::tempdir().unwrap(), network: LocalNetwork::new() }
+    }
+
+    fn start<S: StateMachine, E: Engine>(&self, id: u64, machine: S) -> Result<Node<S>, StartError> {
+        self.start_with::<S, E>(id, machine, BRISK)
+    }
+
+    fn start_with<S: StateMachine, E: Engine>(
+        &self,
+        id: u64,
+        machine: S,
+        timing: Timing,
+    ) -> Result<Node<S>, StartError> {
+        let log = FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS)?;
+        let options = Options { timing, request_deadline: Duration::from_secs(30), ..Options::default() };
+        local_node(&self.network, "jobs", id, &[1, 2, 3], machine)
+            .storage(log)
+            .engine::<E>()
+            .options(options)
+            .start()
+    }
+
+    fn first<E: Engine>(&self, id: u64) -> Node<first::Jobs> {
+        self.start::<_, E>(id, first::Jobs::default()).unwrap()
+    }
+
+    fn second<E: Engine>(&self, id: u64) -> Node<second::Jobs> {
+        self.start::<_, E>(id, second::Jobs::default()).unwrap()
+    }
+}
+
+fn add(job: &str) -> first::Command {
+    first::Command::Add { job: job.to_owned() }
+}
+
+fn add_as_before(job: &str) -> second::Command {
+    second::Command::Add { job: job.to_owned() }
+}
+
+fn add_urgent(job: &str) -> second::Command {
+    second::Command::AddUrgent { job: job.to_owned(), urgency: 7 }
+}
+
+/// A command that needs an upgrade of node 1 is refused with that reason, at the latest once node 1 has reported its version.
+async fn is_refused(node: &Node<second::Jobs>) {
+    let words = "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
+    let told = async {
+        loop {
+            match node.propose(add_urgent("early")).await {
+                Err(Error::Refused { reason }) if reason.contains(words) => return,
+                Err(Error::Refused { .. } | Error::NoLeader { .. }) => sleep(Duration::from_millis(10)).await,
+                other => panic!("it was not refused: {other:?}"),
+            }
+        }
+    };
+    timeout(Duration::from_secs(60), told).await.expect("node 1 is named");
+}
+
+async fn why_it_stopped<S: StateMachine>(node: &Node<S>) -> String {
+    let mut status = node.watch();
+    let stopped = timeout(Duration::from_secs(60), status.wait_for(|status| status.stopped.is_some())).await;
+    stopped.expect("it stops").unwrap().stopped.clone().unwrap().to_string()
+}
+
+/// The whole way, with requests through each member in between.
+async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E: Engine>() {
+    let members = Members::new();
+    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
+    assert_eq!(one.propose(add("a")).await, Ok(1));
+
+    three.shutdown().await;
+    let three = members.second::<E>(3);
+    is_refused(&three).await;
+    assert_eq!(three.propose(add_as_before("b")).await, Ok(2));
+    assert_eq!(two.propose(add("c")).await, Ok(3));
+    // A snapshot that the others can read, should they need it.
+    three.take_snapshot().await.unwrap();
+
+    two.shutdown().await;
+    let two = members.second::<E>(2);
+    is_refused(&two).await;
+    assert_eq!(one.propose(add("d")).await, Ok(4));
+
+    one.shutdown().await;
+    let one = members.second::<E>(1);
+    for (node, count) in [(&one, 5), (&two, 6), (&three, 7)] {
+        assert_eq!(node.propose(add_urgent("e")).await, Ok(count));
+    }
+    for node in [&one, &two, &three] {
+        let jobs = node.read(|jobs| (jobs.waiting.len(), jobs.urgent)).await;
+        assert_eq!(jobs, Ok((7, 3)));
+        assert_eq!((node.upgrade().agreed.machine, node.upgrade().behind), (1, Vec::new()));
+    }
+    stop([one, two, three]).await;
+}
+
+/// As long as one member is of the first version, the others can go back to it. After that they are refused.
+async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: Engine>() {
+    let members = Members::new();
+    let (one, two, three) = (members.first::<E>(1), members.second::<E>(2), members.second::<E>(3));
+    assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
+    two.take_snapshot().await.unwrap();
+    two.shutdown().await;
+    let two = members.first::<E>(2);
+    assert_eq!(two.propose(add("b")).await, Ok(2));
+
+    two.shutdown().await;
+    one.shutdown().await;
+    let (one, two) = (members.second::<E>(1), members.second::<E>(2));
+    assert_eq!(one.propose(add_urgent("c")).await, Ok(3));
+    one.shutdown().await;
+    let back = members.first::<E>(1);
+    let why = why_it_stopped(&back).await;
+    assert!(why.contains("this node runs version 0; start it with version 1 or a later one"), "{why}");
+    assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
+    assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "with what was agreed");
+
+    two.take_snapshot().await.unwrap();
+    two.shutdown().await;
+    let refused = members.start::<_, E>(2, first::Jobs::default()).unwrap_err().to_string();
+    assert!(
+        refused.contains("this node runs version 0; start it with version 1 or a later one"),
+        "{refused}"
+    );
+    let (one, two) = (members.second::<E>(1), members.second::<E>(2));
+    assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(2));
+    stop([one, two, three]).await;
+}
+
+/// A cluster that begins with a later version: the first request waits until the members have agreed on it.
+async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: Engine>() {
+    let members = Members::new();
+    let nodes = [1, 2].map(|id| members.second::<E>(id));
+    let first = nodes[0].propose(add_urgent("a"));
+    sleep(Duration::from_millis(20)).await;
+    let last = members.second::<E>(3);
+    assert_eq!(first.await, Ok(1));
+    assert_eq!(last.propose(add_urgent("b")).await, Ok(2));
+    stop(nodes.into_iter().chain([last])).await;
+}
+
+/// There are no members to agree with, so the request does not wait for ever.
+async fn what_needs_a_later_version_ends_where_no_cluster_is<E: Engine>() {
+    let members = Members::new();
+    let alone = members.second::<E>(1);
+    let answer = alone.propose(add_urgent("a")).await;
+    assert!(matches!(answer, Err(Error::NoLeader { .. })), "{answer:?}");
+    alone.shutdown().await;
+}

@@ -1,0 +1,115 @@
+//! Services that state no version: changes of a command that would be valid in JSON, and those that the first release documented.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::time::{Duration, SystemTime};
+
+use consensus_api::Form;
+use quorate::{Engine, Error, Node, StateMachine};
+use tests::stop;
+use tokio::time::{sleep, timeout};
+
+use super::{Members, add, why_it_stopped};
+
+/// A command has got another field.
+mod longer {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    pub(super) enum Command {
+        Add {
+            job: String,
+            #[serde(default)]
+            urgency: u8,
+        },
+    }
+
+    jobs_with!(Command::Add { job, urgency } => format!("{job}{urgency}"),);
+}
+
+/// There is another command.
+mod more {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    pub(super) enum Command {
+        Add { name: Box<str> },
+        AddUrgent { job: String, urgency: u8 },
+    }
+
+    jobs_with!(
+        Command::Add { name } => name.into(),
+        Command::AddUrgent { job, urgency } => format!("{job}{urgency}"),
+    );
+}
+
+/// What a member answers, once it is known which members can read the command.
+pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command) -> String {
+    match timeout(Duration::from_secs(60), node.propose(command)).await.expect("an answer") {
+        Err(Error::Refused { reason }) => reason,
+        Err(other) => panic!("another error: {other}"),
+        Ok(_) => panic!("it was taken"),
+    }
+}
+
+/// Two members would stop at the third one's command, for good.
+pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>() {
+    let members = Members::new();
+    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
+    assert_eq!(three.propose(add("a")).await, Ok(1));
+    three.take_snapshot().await.unwrap();
+    three.shutdown().await;
+
+    let three = members.start::<_, E>(3, longer::Jobs::default()).unwrap();
+    let why = refused(&three, longer::Command::Add { job: "b".to_owned(), urgency: 1 }).await;
+    assert!(
+        why.contains("commands of another form than node 1 and node 2, which could not read them"),
+        "{why}"
+    );
+    assert!(why.contains("start the same program here"), "{why}");
+    for (node, count) in [(&one, 2), (&two, 3)] {
+        assert_eq!(node.propose(add("c")).await, Ok(count));
+    }
+    // It can't read theirs either.
+    why_it_stopped(&three).await;
+    three.shutdown().await;
+    let three = members.first::<E>(3);
+    assert_eq!(three.propose(add("d")).await, Ok(4));
+    stop([one, two, three]).await;
+}
+
+/// New commands at the end of the enum, proposed once all members run the new program: so the first release taught it.
+pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_on<E: Engine>() {
+    let members = Members::new();
+    let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
+    let upgraded = |id| members.start::<_, E>(id, more::Jobs::default()).unwrap();
+    let as_before = || more::Command::Add { name: "a".into() };
+    let urgent = || more::Command::AddUrgent { job: "b".to_owned(), urgency: 1 };
+    assert_eq!(three.propose(add("a")).await, Ok(1));
+    three.shutdown().await;
+
+    let three = upgraded(3);
+    assert!(refused(&three, urgent()).await.contains("does not know this command; upgrade it first"));
+    assert_eq!(three.propose(as_before()).await, Ok(2));
+    two.shutdown().await;
+    let two = upgraded(2);
+    assert_eq!(refused(&two, urgent()).await, "node 1 does not know this command; upgrade it first");
+    let batch = two.propose_batch([as_before(), urgent()]).await.unwrap_err().to_string();
+    assert!(batch.contains("node 1 does not know this command"), "{batch}");
+    assert_eq!(one.propose(add("c")).await, Ok(3));
+
+    one.shutdown().await;
+    let one = upgraded(1);
+    let known = async {
+        while one.propose(urgent()).await.is_err() || two.propose(urgent()).await.is_err() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), known).await.expect("all know it now");
+    assert!(three.read(|jobs| jobs.waiting.len()).await.unwrap() >= 5);
+    stop([one, two, three]).await;
+}
+
+/// Of a command in the first version, and of what replaced its parts: the same bytes are the same form.
+#[test]
+fn a_map_is_a_map_however_it_is_kept() {
+    let (hashed, sorted) = (Form::of::<HashMap<String, u32>>(), Form::of::<BTreeMap<String, u32>>());
+    assert_eq!(hashed, sorted);
+    assert!(Form::of::<(SocketAddr, SystemTime)>().is_known());
+}

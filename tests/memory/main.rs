@@ -1,0 +1,253 @@
+//! What a cluster holds in memory: what its budgets say, and a constant beside them, whatever is asked of it.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
+
+#[cfg(feature = "client")]
+mod clients;
+mod peers;
+
+use std::alloc::System;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use quorate::{
+    ApplyContext, Engine, Failure, FileLog, FileLogOptions, FlowLimits, NewCluster, Node, NodeId, Options,
+    Raw, RecoveryMode, Snapshot, StateMachine, Tcp, restore_backup, snapshot_with_serde,
+};
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+use tests::nodes::lone_node;
+use tests::ports::free_ports;
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt, DuplexStream};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+const MIB: usize = 1 << 20;
+/// Of each node: entries in memory, entries being applied, requests, and what is on its way to each of two peers.
+const BUDGETS_BYTES: usize = (1 + 1 + 2 + 2) * MIB;
+/// Of each node, beside its budgets: buffers of sockets and files, frames that were read and not yet taken in, its tasks.
+const CONSTANT_BYTES: usize = 8 * MIB;
+
+/// Adds up the bytes that were written, and keeps none.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Weight(usize);
+
+impl StateMachine for Weight {
+    type Command = Raw;
+    type Response = usize;
+
+    fn apply(&mut self, _: ApplyContext, Raw(bytes): Raw) -> usize {
+        self.0 += bytes.len();
+        self.0
+    }
+
+    snapshot_with_serde!();
+}
+
+fn options() -> Options {
+    let flow = FlowLimits { inflight_bytes_max: MIB, ..FlowLimits::default() };
+    let (cache_bytes_max, apply_bytes_max, command_bytes_max) = (MIB, MIB, MIB);
+    let request_bytes_max = 2 * MIB;
+    Options {
+        flow,
+        cache_bytes_max,
+        apply_bytes_max,
+        command_bytes_max,
+        request_bytes_max,
+        ..Options::default()
+    }
+}
+
+async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
+    let peers = [1, 2, 3].into_iter().zip(free_ports::<3>().map(|port| format!("127.0.0.1:{port}")));
+    let peers: Vec<(u64, String)> = peers.collect();
+    let mut nodes = Vec::new();
+    for (id, _) in &peers {
+        let segments =
+            FileLogOptions { segment_bytes: MIB as u64, inline: false, confirmed: RecoveryMode::Strict };
+        let log = FileLog::open_with(dir.join(id.to_string()), segments).unwrap();
+        let node = Node::builder("weights", *id, [1, 2, 3], Weight::default()).storage(log);
+        let transport = Tcp::bind(*id, &peers).await.unwrap();
+        nodes.push(node.transport(transport).engine::<E>().options(options()).start().unwrap());
+    }
+    nodes
+}
+
+/// What the process has asked for and not given back.
+fn held_bytes() -> usize {
+    let stats = ALLOCATOR.stats();
+    stats.bytes_allocated - stats.bytes_deallocated
+}
+
+/// Does this, and returns the most that was held meanwhile.
+async fn most_held(work: impl Future<Output = ()>) -> usize {
+    let (most, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let watch = async {
+        while !is_done.load(Ordering::Relaxed) {
+            most.fetch_max(held_bytes(), Ordering::Relaxed);
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    let work = async {
+        work.await;
+        is_done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(watch, work);
+    most.into_inner()
+}
+
+fn assert_within(what: &str, held: usize, may: usize) {
+    println!("{what}: {} KiB, of {} that may be", held >> 10, may >> 10);
+    assert!(held < may, "{what}: {held} bytes are held, {may} may be");
+}
+
+async fn write(node: &Node<Weight>, bytes: usize) {
+    while node.propose(Raw(vec![7; bytes].into())).await.is_err() {}
+}
+
+/// What is counted is the process's, so one test runs at a time.
+static ALONE: Mutex<()> = Mutex::const_new(());
+
+async fn a_cluster_holds_what_its_budgets_say_and_a_constant<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = cluster::<E>(dir.path()).await;
+    write(&nodes[0], 1).await;
+    let before = held_bytes();
+    let check = |what: &str, most: usize| {
+        assert_within(what, most.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
+    };
+    let small = async {
+        for round in 0..60 {
+            write(&nodes[round % 3], 100).await;
+            let reads = (0..300).map(|read| nodes[read % 3].read(|weight| weight.0));
+            assert!(join_all(reads).await.iter().all(Result::is_ok));
+        }
+    };
+    check("small entries and many reads", most_held(small).await);
+    let large = async |nodes: &[Node<Weight>]| {
+        // Together far more than may be held.
+        for _ in 0..4 {
+            join_all((0..8).map(|at| write(&nodes[at % nodes.len()], MIB - 64))).await;
+        }
+    };
+    check("large values", most_held(large(&nodes)).await);
+    nodes.pop().unwrap().shutdown().await;
+    check("large values, and a peer that is away", most_held(large(&nodes)).await);
+    join_all(nodes.iter().map(Node::shutdown)).await;
+}
+
+/// Keeps the bytes that were written, in pieces whose copies share them.
+#[derive(Clone, Default)]
+struct Shelf(Vec<Bytes>);
+
+impl StateMachine for Shelf {
+    type Command = Raw;
+    type Response = usize;
+    type Snapshot = Self;
+
+    fn apply(&mut self, _: ApplyContext, Raw(bytes): Raw) -> usize {
+        self.0.push(Bytes::copy_from_slice(&bytes));
+        self.0.len()
+    }
+
+    fn snapshot(&self) -> Self {
+        self.clone()
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
+        self.0.clear();
+        let mut len = [0; 8];
+        while from.read(&mut len[..1])? == 1 {
+            from.read_exact(&mut len[1..])?;
+            let mut piece = vec![0; u64::from_le_bytes(len) as usize];
+            from.read_exact(&mut piece)?;
+            self.0.push(piece.into());
+        }
+        Ok(())
+    }
+}
+
+impl Snapshot for Shelf {
+    fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
+        self.0.iter().try_for_each(|piece| {
+            out.write_all(&(piece.len() as u64).to_le_bytes())?;
+            out.write_all(piece)
+        })
+    }
+}
+
+const SHELF_BYTES: usize = 192 * MIB;
+/// A snapshot that is written, one that is read, a chunk of the backup, and what a node holds anyway.
+const BACKUP_BYTES: usize = 16 * MIB;
+
+/// Moves a backup on, and continues it only when a write has been answered: after each of its mebibytes.
+async fn move_between_writes(node: &Node<Shelf>, mut from: DuplexStream, to: &mut File) {
+    while tokio::io::copy(&mut (&mut from).take(MIB as u64), to).await.unwrap() > 0 {
+        node.propose(Raw(Bytes::from_static(b"small"))).await.unwrap();
+    }
+}
+
+async fn a_backup_takes_no_memory_for_the_state_and_holds_up_no_write<E: Engine>() {
+    let _alone = ALONE.lock().await;
+    let dir = tempfile::tempdir().unwrap();
+    let node = lone_node("shelf", Shelf::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
+    let node = node.engine::<E>().options(options()).start().unwrap();
+    while held_bytes() < SHELF_BYTES {
+        node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
+    }
+    let (before, path) = (held_bytes(), dir.path().join("backup"));
+    let most = most_held(async {
+        let (mut backup, moved) = tokio::io::duplex(MIB);
+        let mut file = File::create(&path).await.unwrap();
+        let back_up = async {
+            println!("{}", node.backup(&mut backup).await.unwrap());
+            drop(backup);
+        };
+        let both = async { tokio::join!(back_up, move_between_writes(&node, moved, &mut file)) };
+        timeout(Duration::from_secs(60), both).await.expect("the backup and the writes wait for each other");
+        file.sync_all().await.unwrap();
+    });
+    let held = most.await.saturating_sub(before);
+    println!("backup: {} KiB", held >> 10);
+    assert!(held < BACKUP_BYTES, "{held} bytes are held for a backup");
+    node.shutdown().await;
+    drop(node);
+
+    let (before, new) = (held_bytes(), FileLog::open(dir.path().join("new")).unwrap());
+    let most = most_held(async {
+        let new_cluster = NewCluster { name: "shelf-2".to_owned(), members: vec![NodeId(1)] };
+        let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));
+        let restored = restore_backup::<E, _>("shelf", file, &new_cluster, to, Shelf::default());
+        assert!(restored.await.unwrap().0.len() > SHELF_BYTES / MIB / 2);
+    });
+    let held = most.await.saturating_sub(before);
+    println!("restore: {} KiB, of which the state has {}", held >> 10, SHELF_BYTES >> 10);
+    assert!(held < SHELF_BYTES + BACKUP_BYTES, "{held} bytes are held for a state of {SHELF_BYTES}");
+}
+
+macro_rules! on_engine {
+    ($name:ident, $engine:ty) => {
+        mod $name {
+            #[tokio::test]
+            async fn a_cluster_holds_what_its_budgets_say_and_a_constant() {
+                super::a_cluster_holds_what_its_budgets_say_and_a_constant::<$engine>().await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "takes long"]
+            async fn a_backup_takes_no_memory_for_the_state_and_holds_up_no_write() {
+                super::a_backup_takes_no_memory_for_the_state_and_holds_up_no_write::<$engine>().await;
+            }
+        }
+    };
+}
+
+tests::on_every_engine!(on_engine);

@@ -1,0 +1,174 @@
+//! Members whose wall clocks are wrong: no request waits for them, nothing expires early, and they log it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use quorate::{
+    ApplyContext, Clock, LocalNetwork, LogTime, Node, Options, StateMachine, SystemClock, Time, Timer, Timing,
+};
+use tests::engines::Needs;
+use tests::nodes::local_node;
+use tests::selected;
+
+/// Returns the log time at which each command was applied.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Times(Vec<u64>);
+
+impl StateMachine for Times {
+    type Command = ();
+    type Response = u64;
+
+    fn apply(&mut self, at: ApplyContext, (): ()) -> u64 {
+        self.0.push(at.time.0);
+        at.time.0
+    }
+
+    quorate::snapshot_with_serde!();
+}
+
+/// A machine whose wall clock is ahead by so many milliseconds.
+#[derive(Clone, Default)]
+struct Off(SystemClock, Arc<AtomicI64>);
+
+impl Clock for Off {
+    fn now(&self) -> Time {
+        self.0.now()
+    }
+
+    fn wall(&self) -> LogTime {
+        LogTime(self.0.wall().0.saturating_add_signed(self.1.load(Ordering::Relaxed)))
+    }
+
+    fn timer(&self) -> Box<dyn Timer> {
+        self.0.timer()
+    }
+}
+
+struct Cluster {
+    nodes: Vec<Node<Times>>,
+    clocks: Vec<Off>,
+}
+
+const HOUR: i64 = 3_600_000;
+const TEN_YEARS: i64 = 87_660 * HOUR;
+
+impl Cluster {
+    fn start() -> Self {
+        let [heartbeat, election_timeout_min, election_timeout_max] =
+            [20, 300, 600].map(Duration::from_millis);
+        let timing = Timing { heartbeat, election_timeout_min, election_timeout_max };
+        let options = Options { timing, ..Options::default() };
+        let (network, clocks) = (LocalNetwork::new(), vec![Off::default(), Off::default(), Off::default()]);
+        let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
+            let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
+            node.clock(clock.clone()).options(options.clone()).start().unwrap()
+        });
+        Self { nodes: nodes.collect(), clocks }
+    }
+
+    async fn leader(&self) -> usize {
+        self.nodes[0].wait_for_leader().await.unwrap().0 as usize - 1
+    }
+
+    fn set(&self, at: usize, ahead_ms: i64) {
+        self.clocks[at].1.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// Writes through every member, and returns the log time of each write.
+    async fn write(&self) {
+        for node in &self.nodes {
+            let (time, real) = (node.propose(()).await.unwrap(), SystemClock::new().wall().0);
+            assert!(time.abs_diff(real) < 9_000, "log time is {time} at {real}");
+        }
+    }
+}
+
+/// With any leader: one whose clock is behind refuses no write, and one whose clock is ahead expires nothing early.
+#[tokio::test]
+async fn a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right() {
+    if !selected::can_take(
+        "a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right",
+        Needs::Leader,
+    ) {
+        return;
+    }
+    let cluster = Cluster::start();
+    cluster.write().await;
+    for ahead_ms in [-20_000, HOUR, -HOUR, TEN_YEARS, -TEN_YEARS] {
+        cluster.set(cluster.leader().await, ahead_ms);
+        cluster.write().await;
+        (0..3).for_each(|at| cluster.set(at, 0));
+    }
+}
+
+/// The same from the start of all members on, and without a leader.
+#[tokio::test]
+async fn a_wrong_wall_clock_is_outvoted_from_the_first_entry_on() {
+    for ahead_ms in [HOUR, -TEN_YEARS] {
+        let cluster = Cluster::start();
+        cluster.set(0, ahead_ms);
+        cluster.write().await;
+    }
+}
+
+#[tokio::test]
+async fn a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over() {
+    if !selected::can_take(
+        "a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over",
+        Needs::LeadershipTransfer,
+    ) {
+        return;
+    }
+    for one_is_gone in [false, true] {
+        let cluster = Cluster::start();
+        let wrong = cluster.leader().await;
+        if one_is_gone {
+            // The member with the median clock, as the others know.
+            let gone = (wrong + 1) % 3;
+            cluster.set(gone, 400);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            cluster.nodes[gone].shutdown().await;
+        }
+        cluster.set(wrong, HOUR + 500);
+        let says = |node: &Node<Times>| {
+            node.status().notes.iter().any(|note| note.contains("wall clock is 3600 s ahead of"))
+        };
+        let waited = async {
+            let node = &cluster.nodes[wrong];
+            while !says(node) || node.wait_for_leader().await.unwrap().0 as usize - 1 == wrong {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), waited).await.expect("it leads on, or says nothing");
+        assert_eq!(cluster.nodes.iter().filter(|node| says(node)).count(), 1);
+    }
+}
+
+/// A clock was ahead, and is corrected: log time continues all the same, though only a snapshot contains its latest
+/// value.
+#[cfg(feature = "file")]
+#[tokio::test]
+async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Off::default());
+    clock.1.store(HOUR, Ordering::Relaxed);
+    let start = || {
+        let log = quorate::FileLog::open(dir.path()).unwrap();
+        tests::nodes::lone_node("clocks", Times::default()).storage(log).clock(clock.clone()).start().unwrap()
+    };
+    let node = start();
+    let before = node.propose(()).await.unwrap();
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
+    clock.1.store(0, Ordering::Relaxed);
+    let node = start();
+    let began = node.propose(()).await.unwrap();
+    assert!(began >= before);
+    let goes_on = async {
+        while node.propose(()).await.unwrap() < began + 1_000 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), goes_on).await.expect("it stalls");
+    node.shutdown().await;
+}

@@ -1,0 +1,375 @@
+//! An election, a new leader, a stop: one clear line each. Nothing per entry.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
+
+use quorate::{ApplyContext, ApplyOn, AutoEngine, LocalNetwork, Node, Options, Role, StateMachine};
+use tests::engines::Needs;
+use tests::nodes::{local_node, lone_node, three_nodes};
+use tests::selected;
+use tests::sum::Sum;
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id};
+use tracing::subscriber::DefaultGuard;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
+
+/// One event: its module, its level, the spans around it, and its text.
+#[derive(Clone, Debug)]
+struct Line {
+    /// The module.
+    #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "the transport is asked for its lines"))]
+    by: &'static str,
+    level: Level,
+    /// With their fields, innermost first.
+    spans: Vec<String>,
+    text: String,
+}
+
+#[derive(Clone, Default)]
+struct Journal(Arc<Mutex<Vec<Line>>>);
+
+impl Journal {
+    /// It gets what this thread logs, until the guard is dropped.
+    fn of_this_thread() -> (Self, DefaultGuard) {
+        let journal = Self::default();
+        // With a single subscriber, another test's thread could switch a line off for all.
+        std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
+        (journal.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(journal)))
+    }
+
+    fn lines(&self) -> Vec<Line> {
+        self.0.lock().unwrap().clone()
+    }
+
+    /// Lines that people see: information and worse.
+    fn told(&self) -> Vec<Line> {
+        self.lines().into_iter().filter(|line| line.level <= Level::INFO).collect()
+    }
+}
+
+struct Text(String);
+
+impl Visit for Text {
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        let _ = write!(self.0, "{}={value:?} ", field.name());
+    }
+}
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Journal {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        let mut text = Text(format!("{} ", attributes.metadata().name()));
+        attributes.record(&mut text);
+        if let Some(span) = context.span(id) {
+            span.extensions_mut().insert(text);
+        }
+    }
+
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
+        let mut text = Text(String::new());
+        event.record(&mut text);
+        let spans = context.event_scope(event).into_iter().flatten();
+        let spans =
+            spans.filter_map(|span| span.extensions().get::<Text>().map(|text| text.0.clone())).collect();
+        self.0.lock().unwrap().push(Line {
+            by: event.metadata().target(),
+            level: *event.metadata().level(),
+            spans,
+            text: text.0,
+        });
+    }
+}
+
+async fn leader_of(nodes: &[Node<Sum>]) -> usize {
+    let leader = nodes[0].wait_for_leader().await.unwrap();
+    nodes.iter().position(|node| node.status().node == leader).unwrap()
+}
+
+/// Current thread: the journal is this thread's.
+#[tokio::test]
+async fn one_line_per_event_and_none_per_entry() {
+    let test = "one_line_per_event_and_none_per_entry, those of leaders";
+    let has_leaders = selected::can_take(test, Needs::Leader);
+    let (journal, _guard) = Journal::of_this_thread();
+    let nodes: [Node<Sum>; 3] = three_nodes(Sum::default);
+    assert_eq!(nodes[0].status().engine, selected::name());
+    nodes[0].propose(1).await.unwrap();
+    let leaders =
+        |lines: &[Line]| lines.iter().filter(|line| line.text.contains("message=became leader ")).count();
+    if has_leaders {
+        assert!(leaders(&journal.told()) >= 1, "{:?}", journal.told());
+    }
+    for line in journal.lines().iter().filter(|line| line.level <= Level::DEBUG) {
+        assert!(line.spans.iter().any(|span| span.starts_with("node ")), "of which node is it? {line:?}");
+    }
+
+    let before = journal.lines().len();
+    for _ in 0..500 {
+        nodes[1].propose(1).await.unwrap();
+    }
+    let above_trace = journal.lines()[before..].iter().filter(|line| line.level < Level::TRACE).count();
+    assert!(above_trace < 50, "{above_trace} lines for 500 entries: {:?}", &journal.lines()[before..]);
+
+    if has_leaders {
+        let led = leaders(&journal.told());
+        let leader = leader_of(&nodes).await;
+        nodes[leader].shutdown().await;
+        let rest = nodes[(leader + 1) % 3].clone();
+        tokio::time::timeout(Duration::from_secs(60), rest.propose(1)).await.unwrap().unwrap();
+        assert!(leaders(&journal.told()) > led, "the new leader is logged: {:?}", journal.told());
+    }
+}
+
+/// How often this node logged that.
+fn said(journal: &Journal, node: &Node<Sum>, words: &str) -> usize {
+    let by = format!("node={} ", node.id());
+    journal.told().iter().filter(|line| line.text.contains(words) && line.text.contains(&by)).count()
+}
+
+#[tokio::test]
+async fn a_leader_that_lost_leadership_logs_that_and_why() {
+    println!("engine {}", selected::name());
+    if !selected::capabilities().leadership_transfer {
+        return;
+    }
+    let (journal, _guard) = Journal::of_this_thread();
+    let network = LocalNetwork::new();
+    let nodes = [1, 2, 3].map(|id| local_node(&network, "sums", id, &[1, 2, 3], Sum(0)).start().unwrap());
+    nodes[0].propose(1).await.unwrap();
+    let first = &nodes[leader_of(&nodes).await];
+    first.transfer_leadership(None).await.unwrap();
+    assert_eq!(
+        said(&journal, first, "lost leadership: it transferred leadership"),
+        1,
+        "{:?}",
+        journal.told()
+    );
+
+    let leads = || nodes.iter().find(|node| node.status().role == Role::Leader);
+    let second = loop {
+        if let Some(leader) = leads() {
+            break leader;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    };
+    network.isolate(second.id());
+    second.watch().wait_for(|status| status.role != Role::Leader).await.unwrap();
+    assert_eq!(
+        said(&journal, second, "lost leadership: it lost contact with a quorum"),
+        1,
+        "{:?}",
+        journal.told()
+    );
+    assert_eq!(said(&journal, second, "lost leadership"), 1, "in one line: {:?}", journal.told());
+}
+
+#[tokio::test]
+async fn each_line_says_whose_it_is_from_the_start_on() {
+    let (journal, _guard) = Journal::of_this_thread();
+    for cluster in ["north", "south"] {
+        lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
+    }
+    for cluster in ["north", "south"] {
+        let named = format!("cluster={cluster} ");
+        let of_it = |line: &Line| line.spans.iter().any(|span| span.contains(&named));
+        assert!(journal.told().iter().any(of_it), "{:?}", journal.told());
+    }
+    for line in journal.lines() {
+        assert!(line.spans.iter().any(|span| span.contains("cluster=")), "whose is it? {line:?}");
+    }
+}
+
+/// A machine that has something to say whatever it is asked for, and on whichever thread.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct Talkative {
+    #[serde(with = "aloud")]
+    applied: u64,
+}
+
+/// The form of a number in a snapshot, and a word about it.
+mod aloud {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+    pub(super) fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
+        tracing::info!("is written");
+        to.serialize_u64(*number)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        tracing::info!("is read");
+        u64::deserialize(from)
+    }
+}
+
+impl StateMachine for Talkative {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {
+        tracing::info!("applies");
+        self.applied += 1;
+    }
+
+    quorate::snapshot_with_serde!();
+}
+
+/// The journal of all threads that have none of their own. Whose lines come there is not known by the thread.
+fn journal_of_other_threads() -> Journal {
+    static JOURNAL: LazyLock<Journal> = LazyLock::new(|| {
+        let journal = Journal::default();
+        let subscriber = tracing_subscriber::registry().with(journal.clone());
+        tracing::subscriber::set_global_default(subscriber).unwrap();
+        journal
+    });
+    JOURNAL.clone()
+}
+
+/// Only this state machine logs this text.
+#[tokio::test]
+async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
+    let test = "what_is_said_on_other_threads_of_a_node_says_whose_it_is";
+    if !selected::can_take(test, Needs::MembershipChange) {
+        return;
+    }
+    let journal = journal_of_other_threads();
+    let places = [("north", ApplyOn::Thread), ("south", ApplyOn::Inline)];
+    for (cluster, apply_on) in places {
+        let network = LocalNetwork::new();
+        let node = |id: u64, applied| {
+            let options = Options { apply_on, ..Options::default() };
+            local_node(&network, cluster, id, &[1], Talkative { applied }).options(options)
+        };
+        // No entry contains its initial state, so a node that joins gets a snapshot.
+        let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).start().unwrap());
+        initial_member.add_learner(2, "").await.unwrap();
+        initial_member.propose(()).await.unwrap();
+        // The snapshot may cover that one, so another follows once it is there.
+        assert_eq!(joined.read(|machine| machine.applied).await, Ok(2));
+        initial_member.propose(()).await.unwrap();
+        for node in [&initial_member, &joined] {
+            assert_eq!(node.read(|machine| machine.applied).await, Ok(3));
+            node.take_snapshot().await.unwrap();
+        }
+    }
+    let whose = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
+    let (joined, all) = (BTreeSet::from(whose(2)), BTreeSet::from_iter([whose(1), whose(2)].concat()));
+    let who = |words: &str| -> BTreeSet<_> {
+        let lines = journal.told().into_iter().filter(|line| line.text == format!("message={words} "));
+        lines.map(|line| line.spans).collect()
+    };
+    assert_eq!(who("applies"), all);
+    assert_eq!(who("is written"), all);
+    assert!(who("is read").is_superset(&joined), "the node that joined was sent a snapshot");
+    assert!(who("is read").is_subset(&all), "no other node reads: {:?}", who("is read"));
+}
+
+#[cfg(feature = "file")]
+#[tokio::test]
+async fn problems_with_files_are_reported_with_the_name_of_the_node() {
+    use quorate::{FileLog, FileLogOptions};
+    use storage_file::faulty::{Failure, FaultPlan, Operation};
+
+    let journal = journal_of_other_threads();
+    // One of these is the removal of the older snapshot.
+    for nth in 1..8 {
+        let plan = FaultPlan::default();
+        let folder = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
+        let options = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
+        let node =
+            lone_node("files", Sum(0)).storage(FileLog::open_in(folder, options).unwrap()).start().unwrap();
+        node.propose(1).await.unwrap();
+        node.take_snapshot().await.unwrap();
+        node.propose(1).await.unwrap();
+        plan.fail(Operation::Name, nth, Failure::Error(std::io::ErrorKind::PermissionDenied));
+        // Other operations that fail end it.
+        let _ = node.take_snapshot().await;
+        node.shutdown().await;
+    }
+    let mut told = journal.told();
+    // The journal also has the lines of other tests, whose files have no problems.
+    told.retain(|line| line.by.contains("storage_file") && line.level <= Level::WARN);
+    assert!(!told.is_empty(), "it has something to say");
+    for line in told {
+        assert_eq!(line.spans, ["node id=1 cluster=files "], "whose is it? {line:?}");
+    }
+}
+
+/// A node of another cluster dials two members repeatedly, and they dial it.
+#[cfg(feature = "tcp")]
+#[tokio::test]
+async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
+    use futures::future::try_join_all;
+    use quorate::{MemoryLog, Peers, Tcp};
+
+    let (journal, _guard) = Journal::of_this_thread();
+    let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
+    let peers: Peers = (1_u64..).zip(&listeners).map(|(id, at)| (id, at.local_addr().to_string())).collect();
+    let nodes: Vec<Node<Sum>> = (1_u64..)
+        .zip(listeners)
+        .map(|(id, listener)| {
+            let cluster = if id == 3 { "strangers" } else { "sums" };
+            let builder = Node::builder(cluster, id, [1, 2, 3], Sum::default()).storage(MemoryLog::new());
+            builder.transport(listener.with_peers(id, &peers)).engine::<selected::Selected>().start().unwrap()
+        })
+        .collect();
+    let of = |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
+    // The node and the peer of each log line.
+    let refusals = |id| {
+        let told = journal.told().into_iter().filter(|line| of(line, id)).map(|line| line.text);
+        let ends = told.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
+        ends.map(|(text, end)| text[end - "node 1".len()..end].to_owned()).collect::<Vec<_>>()
+    };
+    let calls = |id| {
+        let calls = journal.lines().into_iter().filter(|line| line.text.contains("still refused"));
+        calls.filter(|line| of(line, id)).count()
+    };
+    tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || calls(*id) < 3)).await;
+    for id in [1, 2] {
+        let (mut told, all) = (refusals(id), refusals(id).len());
+        told.sort();
+        told.dedup();
+        assert_eq!(told.len(), all, "a refusal is logged twice: {:?}", journal.told());
+    }
+    let lines = journal.lines().into_iter().filter(|line| line.by.contains("transport_tcp"));
+    let lines: Vec<Line> = lines.collect();
+    assert!(lines.iter().any(|line| line.level <= Level::INFO), "it has something to say: {lines:?}");
+    for line in lines {
+        assert!((1..=3).any(|id| of(&line, id)), "whose is it? {line:?}");
+    }
+    drop(nodes);
+}
+
+#[cfg(feature = "client")]
+#[tokio::test]
+async fn a_client_says_why_its_cluster_has_no_leader() {
+    use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Timing};
+
+    let (journal, _guard) = Journal::of_this_thread();
+    let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
+        [10, 50, 100, 200].map(Duration::from_millis);
+    let timing = Timing { heartbeat, election_timeout_min, election_timeout_max };
+    let options = Options { timing, request_deadline, ..Options::default() };
+    let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).options(options).start().unwrap();
+    let port = ClientListener::open("127.0.0.1:0", node, ClientPortOptions::default()).await.unwrap();
+    let patience = ClientOptions { deadline: Duration::from_secs(1), ..ClientOptions::default() };
+    let client: Client<Sum> = Client::remote("sums", [(1_u64, port.local_addr().to_string())], patience);
+    client.execute(&1).await.unwrap_err();
+    let told = journal.told();
+    let why =
+        told.iter().filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
+    assert_eq!(why.count(), 1, "{told:?}");
+}
+
+#[tokio::test]
+async fn a_new_log_reports_that_its_engine_was_not_named() {
+    let (journal, _guard) = Journal::of_this_thread();
+    let told = || journal.told().iter().filter(|line| line.text.contains("no engine was named")).count();
+    let _named = lone_node("named", Sum(0)).start().unwrap();
+    assert_eq!(told(), 0);
+    let _unnamed = lone_node("unnamed", Sum(0)).engine::<AutoEngine>().start().unwrap();
+    assert_eq!(told(), 1, "{:?}", journal.told());
+}

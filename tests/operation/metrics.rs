@@ -1,0 +1,152 @@
+//! Counts reach the facade, and are those that `docs/monitoring.md` lists.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use metrics::{
+    Counter, CounterFn, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+    set_default_local_recorder,
+};
+use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
+use quorate::{ApplyOn, Host, LocalNetwork, MemoryLogs, Options};
+use tests::nodes::{lone_node, three_nodes};
+use tests::selected;
+use tests::{imagined::Imagined, stop, sum::Sum};
+use tokio::time::sleep;
+
+/// The names in the first column of the table of metrics.
+fn documented() -> BTreeSet<String> {
+    let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
+    let section = page.split("\n## ").find(|section| section.starts_with("Metrics\n")).unwrap();
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.map(|row| row.split('`').next().unwrap().to_owned()).collect()
+}
+
+/// The sum of a counter over all nodes and labels.
+fn total(snapshotter: &Snapshotter, name: &str) -> u64 {
+    let counted = snapshotter.snapshot().into_vec().into_iter();
+    let of_that_name = counted.filter(|(key, ..)| key.key().name() == name);
+    of_that_name.map(|(.., value)| if let DebugValue::Counter(count) = value { count } else { 0 }).sum()
+}
+
+#[tokio::test]
+async fn what_is_counted_is_what_is_documented() {
+    let recorder = DebuggingRecorder::new();
+    let snapshotter = recorder.snapshotter();
+    let _recorder = set_default_local_recorder(&recorder);
+    println!("engine {}", selected::name());
+
+    let [a, b, c] = three_nodes(Sum::default);
+    assert_eq!(a.status().engine, selected::name());
+    for add in 1..=10 {
+        a.propose(add).await.unwrap();
+        b.read(|sum| sum.0).await.unwrap();
+    }
+    let _ = c.propose(0).await.unwrap();
+
+    let snapshot = snapshotter.snapshot().into_vec();
+    let names: BTreeSet<String> = snapshot.iter().map(|(key, ..)| key.key().name().to_owned()).collect();
+    assert_eq!(names, documented());
+    for (key, unit, tells, _) in &snapshot {
+        let has = |name| key.key().labels().any(|label| label.key() == name);
+        assert!(has("node") && has("cluster"), "{key:?} names its node, and whose that is");
+        assert!(unit.is_some() && tells.is_some(), "{key:?} says what it is");
+    }
+    drop(snapshot);
+
+    a.propose(1).await.unwrap();
+    // Taking a snapshot empties counters, so each is asked for once.
+    assert!(total(&snapshotter, "quorate_proposals_total") >= 1);
+    a.propose(1).await.unwrap();
+    assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote it");
+    a.propose(1).await.unwrap();
+    assert!(total(&snapshotter, "quorate_frames_received_total") >= 2, "members spoke to each other");
+    b.read(|sum| sum.0).await.unwrap();
+    assert!(total(&snapshotter, "quorate_reads_total") >= 1);
+
+    stop([a, b, c]).await;
+    let levels = snapshotter.snapshot().into_vec().into_iter();
+    let leaders = levels.filter(|(key, .., value)| {
+        key.key().name() == "quorate_is_leader" && *value == DebugValue::Gauge(1.0.into())
+    });
+    assert_eq!(leaders.count(), 0, "a stopped node is no leader");
+}
+
+/// Records how often each counter was touched, like exporters that drop the others.
+#[derive(Default)]
+struct Touches(Mutex<Vec<(Key, Arc<Touched>)>>);
+
+#[derive(Default)]
+struct Touched(AtomicU64);
+
+impl CounterFn for Touched {
+    fn increment(&self, by: u64) {
+        self.0.fetch_add(u64::from(by == 0), Relaxed);
+    }
+
+    fn absolute(&self, _: u64) {}
+}
+
+impl Recorder for Touches {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        let touched = Arc::new(Touched::default());
+        self.0.lock().unwrap().push((key.clone(), touched.clone()));
+        Counter::from_arc(touched)
+    }
+
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+/// Current thread: the recorder is this thread's.
+#[tokio::test(start_paused = true)]
+async fn every_count_is_touched_though_nothing_happens() {
+    const MINUTES: u64 = 5;
+    let touches = Touches::default();
+    let _recorder = set_default_local_recorder(&touches);
+    let node = lone_node("quiet", Sum::default()).clock(Imagined::begin());
+    let node = node.options(Options { apply_on: ApplyOn::Inline, ..Options::default() }).start().unwrap();
+    for _ in 0..MINUTES {
+        sleep(Duration::from_secs(61)).await;
+        node.read(|_| ()).await.unwrap();
+    }
+    let counters = touches.0.lock().unwrap();
+    assert!(counters.len() > 10, "there are {}", counters.len());
+    for (key, touched) in &*counters {
+        assert!(touched.0.load(Relaxed) >= MINUTES, "{key:?} is forgotten by exporters");
+    }
+}
+
+#[tokio::test]
+async fn on_a_host_each_group_counts_for_itself() {
+    let recorder = DebuggingRecorder::new();
+    let _recorder = set_default_local_recorder(&recorder);
+    let host =
+        Host::builder("shop", 1).storage(MemoryLogs::new()).transport(LocalNetwork::new().transport(1));
+    let host = host.engine::<selected::Selected>().start().unwrap();
+    let [seven, _eight] = [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
+    seven.propose(1).await.unwrap();
+    let mut proposals = BTreeSet::new();
+    for (key, .., value) in recorder.snapshotter().snapshot().into_vec() {
+        let group =
+            key.key().labels().find(|label| label.key() == "group").expect("every series names its group");
+        if let ("quorate_proposals_total", DebugValue::Counter(count)) = (key.key().name(), value) {
+            proposals.insert((group.value().to_owned(), count));
+        }
+    }
+    assert_eq!(proposals, [("7".to_owned(), 1), ("8".to_owned(), 0)].into());
+}

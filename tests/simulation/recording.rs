@@ -1,0 +1,102 @@
+//! Recordings of runs: they change nothing of the run, and a browser shows what is in them.
+
+use consensus_api::NodeId;
+use quorate::Raft;
+use serde_json::{Value, json};
+use testkit::recording::{Event, Kind, Recording};
+use testkit::simulator::{Plan, Run};
+use tests::browser::Browser;
+
+fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
+    let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };
+    let mut run = Run::of(plan).recording(Recording::keeping(events_max));
+    let report = run.go::<Raft>().expect("the run violates no property");
+    (run, report)
+}
+
+#[test]
+#[ignore = "takes long"]
+fn recording_changes_nothing_of_a_run() {
+    for seed in 0..4 {
+        let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };
+        let plain = testkit::simulator::run::<Raft>(plan).unwrap();
+        let (run, report) = recorded(seed, 1_000);
+        assert_eq!((plain.trace, plain.steps, plain.counts), (report.trace, report.steps, report.counts));
+        assert_eq!(run.recorded.unwrap().events().len(), 1_000);
+    }
+}
+
+#[test]
+fn a_recording_has_every_message_and_what_became_of_it() {
+    let (run, report) = recorded(1, usize::MAX);
+    let recording = run.recorded.unwrap();
+    assert_eq!(recording.left_out(), 0);
+    let count = |kind| recording.events().filter(|event| event.kind == kind).count() as u64;
+    assert_eq!(count(Kind::Send), report.network.sent);
+    let lost = report.network.cut + report.network.lost + report.network.overflowed + report.network.broken;
+    assert!(count(Kind::Drop) >= lost);
+    assert!(count(Kind::Receive) > 0 && count(Kind::Commit) > 0 && count(Kind::Apply) > 0);
+    assert_eq!(count(Kind::Partition), report.network.partitions);
+    assert!(recording.events().zip(recording.events().skip(1)).all(|(one, next)| one.at <= next.at));
+}
+
+/// Clicks on a button, types into a field: what a user does, in the page's own terms.
+const HANDS: &str = r#"
+    const $ = (id) => document.getElementById(id);
+    const text = (id) => $(id).textContent;
+    const click = (id) => $(id).click();
+    const key = (id, key) => $(id).dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true, cancelable: true }));
+    const type = (id, value) => { $(id).value = value; $(id).dispatchEvent(new Event("input")); };
+    const button = (within, name) => [...$(within).querySelectorAll("button")].find((it) => it.textContent === name);
+"#;
+
+fn run(browser: &mut Browser, recording: &Recording, script: &str) -> Value {
+    browser.run(&recording.page(), &format!("{HANDS}{script}"))
+}
+
+#[test]
+fn the_page_opens_at_the_broken_rule_and_text_stays_text() {
+    let test = "the_page_opens_at_the_broken_rule_and_text_stays_text";
+    let Some(mut browser) = Browser::start(test) else { return };
+    let hostile = "</script><img src=x onerror=alert(1)><!-- & entry #7 \u{2028}";
+    let mut recording = Recording::default();
+    recording.entitle(hostile, hostile);
+    recording.push(Event::new(5, Kind::Start).on(NodeId(1)).saying("starts"));
+    recording.push(Event::new(10, Kind::Send).on(NodeId(1)).with(NodeId(2)).numbered(1).saying(hostile));
+    recording.push(Event::new(20, Kind::Receive).on(NodeId(2)).with(NodeId(1)).numbered(1));
+    recording.push(Event::new(30, Kind::Violation).on(NodeId(2)).saying(format!("a rule: {hostile}")));
+    let script = r#"
+        return [document.title, text("rule"), text("seen"), text("now"), document.images.length,
+            button("entries", "Follow entry 7") !== undefined];"#;
+    let shown = run(&mut browser, &recording, script);
+    assert_eq!(shown[0].as_str().unwrap().trim_end(), hostile.trim_end());
+    assert_eq!(shown[1], "Broken rule: a rule");
+    assert_eq!(shown[2], hostile);
+    assert_eq!(shown[3], "0.000030 s, node 2: violation");
+    assert_eq!((&shown[4], &shown[5]), (&0.into(), &true.into()));
+}
+
+#[test]
+fn a_run_can_be_walked_through_and_filtered() {
+    let Some(mut browser) = Browser::start("a_run_can_be_walked_through_and_filtered") else { return };
+    let (run_, _) = recorded(1, 20_000);
+    let recording = run_.recorded.unwrap();
+    let count = |kinds: &[Kind]| recording.events().filter(|event| kinds.contains(&event.kind)).count();
+    let messages = count(&[Kind::Send, Kind::Receive, Kind::Drop]);
+    let script = r#"
+        const count = () => Number(text("count").split(" ")[0].replaceAll(",", ""));
+        const all = count();
+        const at = text("now");
+        key("timeline", "ArrowRight");
+        const next = text("now");
+        key("timeline", "ArrowLeft");
+        const back = text("now");
+        button("kinds", "messages").click();
+        const rest = count();
+        type("find", "no such text");
+        const none = count();
+        return [all, all - rest, none, at !== next && at === back, $("violation").hidden,
+            $("timeline").getContext("2d").getImageData(0, 0, $("timeline").width, $("timeline").height).data.some((it) => it > 0)];"#;
+    let expected = json!([recording.events().len(), messages, 0, true, true, true]);
+    assert_eq!(run(&mut browser, &recording, script), expected);
+}

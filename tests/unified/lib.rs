@@ -1,1 +1,0 @@
-//! Has no code: `Cargo.toml` says what this package is for.

@@ -1,0 +1,116 @@
+//! The steps that read code without running it.
+
+use anyhow::Result;
+use xshell::{Shell, cmd};
+
+use crate::project::{Project, require};
+
+const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
+
+/// Allows what `clippy.toml` denies for the pure crates. The members of the workspace have this in their lints.
+const IMPURE: [&str; 3] =
+    ["-Aclippy::disallowed_macros", "-Aclippy::disallowed_methods", "-Aclippy::disallowed_types"];
+
+/// The packages outside of the workspace, with the targets that compile.
+const OUTSIDE: [(&str, &str); 4] = [
+    ("tests/fixtures/service", "--all-targets"),
+    ("tests/fixtures/broken_storage", "--all-targets"),
+    ("tests/fixtures/mistakes", "--lib"),
+    ("benches/peers", "--all-targets"),
+];
+
+/// Returns a shell with a separate target directory, so that the tests do not wait for its lock.
+fn shell(project: &Project) -> Result<Shell> {
+    let sh = project.shell()?;
+    let target = project.target().join("lint");
+    sh.set_var("CARGO_TARGET_DIR", &target);
+    // Nothing is linked here, so an empty library saves the build of jemalloc.
+    let jemalloc = target.join("libjemalloc.a");
+    if !jemalloc.exists() {
+        sh.write_file(&jemalloc, "")?;
+    }
+    sh.set_var("JEMALLOC_OVERRIDE", jemalloc);
+    Ok(sh)
+}
+
+/// Checks the formatting. The programs of released versions are frozen, and are not checked.
+pub(crate) fn format(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    cmd!(sh, "cargo fmt --all --check").run()?;
+    for (directory, _) in OUTSIDE {
+        cmd!(sh, "cargo fmt --check --manifest-path {directory}/Cargo.toml").run()?;
+    }
+    Ok(())
+}
+
+/// Checks the dependencies against `deny.toml`.
+pub(crate) fn dependencies(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    require(&sh, &["cargo-deny"])?;
+    Ok(cmd!(sh, "cargo-deny --workspace --locked check --deny warnings licenses bans sources").run()?)
+}
+
+/// Checks the GitHub Actions workflow.
+pub(crate) fn workflow(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    require(&sh, &["actionlint"])?;
+    Ok(cmd!(sh, "actionlint .github/workflows/ci.yml").run()?)
+}
+
+/// Runs clippy on all targets of the workspace.
+pub(crate) fn clippy(project: &Project) -> Result<()> {
+    let sh = shell(project)?;
+    Ok(cmd!(
+        sh,
+        "cargo clippy -q --locked --keep-going --workspace --all-targets --all-features {DENY_WARNINGS...}"
+    )
+    .run()?)
+}
+
+/// Runs clippy on the packages outside of the workspace.
+pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
+    let sh = shell(project)?;
+    for (directory, targets) in OUTSIDE {
+        // A fixture uses the versions of the workspace.
+        if directory.starts_with("tests/") {
+            sh.copy_file("Cargo.lock", directory)?;
+        }
+        let clippy = cmd!(sh, "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}");
+        clippy.args(DENY_WARNINGS).args(IMPURE).run()?;
+    }
+    Ok(())
+}
+
+/// Runs clippy on the library with each feature alone.
+pub(crate) fn features(project: &Project) -> Result<()> {
+    with_each_feature(project, &["-p", "quorate"])
+}
+
+/// Runs clippy with each feature alone on all packages that forward the library's features.
+pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
+    let packages = ["quorate", "quorate-tests", "benches", "examples", "quorate-kv"];
+    let selection: Vec<_> = packages.iter().flat_map(|name| ["-p", name]).chain(["--all-targets"]).collect();
+    with_each_feature(project, &selection)
+}
+
+fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {
+    let sh = shell(project)?;
+    let features = project.library()?.features.keys().map(String::as_str);
+    // `paxos-leaderless` is a second name of `paxos`.
+    let features = features.filter(|name| !name.starts_with("__") && *name != "paxos-leaderless");
+    for feature in [""].into_iter().chain(features) {
+        cmd!(
+            sh,
+            "cargo clippy -q {selection...} --no-default-features --features={feature} {DENY_WARNINGS...}"
+        )
+        .run()?;
+    }
+    Ok(())
+}
+
+/// Builds the API documentation.
+pub(crate) fn rustdoc(project: &Project) -> Result<()> {
+    let sh = shell(project)?;
+    sh.set_var("RUSTDOCFLAGS", "-D warnings");
+    Ok(cmd!(sh, "cargo doc -q --no-deps --workspace --all-features").run()?)
+}

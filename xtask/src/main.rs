@@ -1,0 +1,69 @@
+//! The task runner of this workspace: `cargo xtask --help`.
+//!
+//! [`steps`] has the table of all checks, and [`runner`] runs them. The other modules implement the steps.
+
+mod bench;
+mod foreign;
+mod lint;
+mod outside;
+mod platforms;
+mod project;
+mod runner;
+mod server;
+mod simulation;
+mod steps;
+mod suites;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Args, Parser};
+
+use crate::project::Project;
+use crate::steps::Tier;
+
+/// Runs the checks and the benchmarks of quorate.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Runs the steps that every change must pass.
+    Ci(Selection),
+    /// Runs the steps that a release must pass, including those of `ci`.
+    Full(Selection),
+    /// Runs a benchmark that needs several programs.
+    #[command(subcommand)]
+    Bench(bench::Benchmark),
+    /// Runs one step in this process. The runner starts a process for each step.
+    #[command(hide = true)]
+    Step { name: String },
+}
+
+#[derive(Args)]
+struct Selection {
+    /// The steps to run. The default is all steps of the tier.
+    #[arg(value_name = "STEP")]
+    steps: Vec<String>,
+    /// Lists the steps instead of running them.
+    #[arg(long)]
+    list: bool,
+}
+
+impl Selection {
+    fn run(&self, tier: Tier) -> Result<ExitCode> {
+        let steps = steps::select(tier, &self.steps)?;
+        if self.list {
+            steps.iter().for_each(|step| println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about));
+            return Ok(ExitCode::SUCCESS);
+        }
+        runner::run_all(&Project::open()?, &steps)
+    }
+}
+
+fn main() -> Result<ExitCode> {
+    match Task::parse() {
+        Task::Ci(selection) => selection.run(Tier::Ci),
+        Task::Full(selection) => selection.run(Tier::Full),
+        Task::Bench(benchmark) => benchmark.run(&Project::open()?).map(|()| ExitCode::SUCCESS),
+        Task::Step { name } => Ok(runner::run_here(&Project::open()?, steps::named(&name)?)),
+    }
+}

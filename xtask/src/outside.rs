@@ -1,0 +1,107 @@
+//! The steps that use quorate from outside of this workspace, as its users do.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use xshell::{Shell, cmd};
+
+use crate::project::Project;
+use crate::server::Server;
+use crate::suites::TestBuild;
+
+/// Runs `tests/released/check` with the programs of the test build.
+pub(crate) fn released(project: &Project) -> Result<()> {
+    let TestBuild { sh, .. } = TestBuild::new(project)?;
+    Ok(cmd!(sh, "tests/released/check").run()?)
+}
+
+/// Runs the manual's first service with quorate from a git URL.
+pub(crate) fn from_git(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    let directory = sh.create_temp_dir()?;
+    let url = commit_working_tree(&sh, directory.path())?;
+    run_counter(project, directory.path(), &format!("{{ git = {url:?} }}"), "")
+}
+
+/// Runs the manual's first service with quorate from the archives that `cargo publish` would upload.
+pub(crate) fn from_packages(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    let directory = sh.create_temp_dir()?;
+    let crates = directory.path();
+    cmd!(sh, "cargo package -q --workspace --no-verify --allow-dirty").run()?;
+    let mut patches = "[patch.crates-io]\n".to_owned();
+    for package in project.packages().iter().filter(|package| package.name.starts_with("quorate")) {
+        let name = format!("{}-{}", package.name, package.version);
+        let archive = project.target().join(format!("package/{name}.crate"));
+        cmd!(sh, "tar -xzf {archive} -C {crates}").quiet().run()?;
+        writeln!(patches, "{} = {{ path = \"../{name}\" }}", package.name)?;
+    }
+    run_counter(project, crates, "\"0.1\"", &patches)
+}
+
+/// Installs quorate-kv from a git URL.
+pub(crate) fn install(project: &Project) -> Result<()> {
+    let sh = project.shell()?;
+    let directory = sh.create_temp_dir()?;
+    let root = directory.path();
+    let url = commit_working_tree(&sh, root)?;
+    cmd!(sh, "cargo install -q --locked --debug --git {url} --root {root} quorate-kv").run()?;
+    Ok(cmd!(sh, "{root}/bin/quorate-kv --version").run()?)
+}
+
+/// Commits the working tree to a new repository in `directory`, and returns the URL of that repository.
+///
+/// The checkout itself may have uncommitted changes, or be a shallow clone, which Cargo cannot fetch.
+fn commit_working_tree(sh: &Shell, directory: &Path) -> Result<String> {
+    let repository = directory.join("quorate.git");
+    cmd!(sh, "git init -q --bare {repository}").run()?;
+    let git =
+        || cmd!(sh, "git -c user.name=ci -c user.email=ci@localhost --git-dir {repository} --work-tree .");
+    git().args(["add", "--all"]).run()?;
+    git().args(["commit", "-q", "--no-gpg-sign", "-m", "The working tree"]).run()?;
+    Ok(format!("file://{}", repository.display()))
+}
+
+/// Builds the program of `docs/getting-started.md`, and counts on 3 nodes while a node is killed.
+fn run_counter(project: &Project, directory: &Path, dependency: &str, patches: &str) -> Result<()> {
+    let sh = project.shell()?;
+    let page = sh.read_file("docs/getting-started.md")?;
+    let block =
+        page.split_once("\n```rust").and_then(|(_, rest)| rest.split_once('\n')?.1.split_once("\n```"));
+    let program = block.context("docs/getting-started.md has no program")?.0;
+    let manifest = format!(
+        r#"[workspace]
+
+[package]
+name = "counter"
+version = "0.1.0"
+edition = "2024"
+
+[dependencies]
+quorate = {dependency}
+serde = {{ version = "1", features = ["derive"] }}
+tokio = {{ version = "1", features = ["full"] }}
+tracing-subscriber = "0.3"
+
+{patches}"#
+    );
+    sh.change_dir(sh.create_dir(directory.join("counter"))?);
+    sh.write_file("src/main.rs", program)?;
+    sh.write_file("Cargo.toml", manifest)?;
+    sh.copy_file(project.root().join("Cargo.lock"), ".")?;
+    cmd!(sh, "cargo build -q").run()?;
+
+    let counter = project.target().join("debug/counter");
+    let start =
+        |id: &str| Server::start(cmd!(sh, "{counter} {id}"), &directory.join(format!("node-{id}.log")));
+    let (first, _second, _third) = (start("1")?, start("2")?, start("3")?);
+    let add = |amount: &str, total: u64| {
+        let printed = cmd!(sh, "{counter} add {amount}").read()?;
+        ensure!(printed == format!("the counter is {total}"), "`counter add {amount}` printed {printed:?}");
+        Ok(())
+    };
+    add("40", 40)?;
+    drop(first);
+    add("2", 42)
+}

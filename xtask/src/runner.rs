@@ -1,0 +1,120 @@
+//! Runs steps in two lanes, each step in a process of its own, and prints a summary.
+
+use std::fs::{self, File};
+use std::process::{Command, ExitCode};
+use std::time::Instant;
+use std::{env, thread};
+
+use anyhow::{Context, Result, anyhow};
+
+use crate::project::{Project, SKIPPED, Skipped};
+use crate::steps::{Lane, Step};
+
+/// The result of a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Passed,
+    Skipped,
+    Failed,
+}
+
+/// A line of the summary.
+struct Report {
+    name: &'static str,
+    outcome: Outcome,
+    seconds: u64,
+}
+
+/// Runs all `steps`, even after a failure, so that one run shows every failure.
+pub(crate) fn run_all(project: &Project, steps: &[&Step]) -> Result<ExitCode> {
+    let start = Instant::now();
+    let has_foreground = steps.iter().any(|step| step.lane == Lane::Foreground);
+    let run_lane = |lane: Lane| {
+        let (logs, steps) =
+            (project.target().join("xtask/logs"), steps.iter().filter(move |s| s.lane == lane));
+        move || -> Result<Vec<Report>> {
+            fs::create_dir_all(&logs)?;
+            let log_of = |step: &Step| logs.join(format!("{}.log", step.name)).into_string();
+            let is_background = lane == Lane::Background && has_foreground;
+            steps.map(|step| run_process(step, is_background.then(|| log_of(step)).as_deref())).collect()
+        }
+    };
+    let reports = thread::scope(|scope| {
+        let background = scope.spawn(run_lane(Lane::Background));
+        let foreground = run_lane(Lane::Foreground)()?;
+        let background = background.join().map_err(|_| anyhow!("the background lane panicked"))??;
+        anyhow::Ok(background.into_iter().chain(foreground).collect::<Vec<_>>())
+    })?;
+
+    println!("\n== summary");
+    for Report { name, outcome, seconds } in &reports {
+        let outcome = match outcome {
+            Outcome::Passed => "ok",
+            Outcome::Skipped => "skipped",
+            Outcome::Failed => "FAILED",
+        };
+        println!("{name:<24}{outcome:<8}{seconds:>6} s");
+    }
+    let failed = reports.iter().filter(|report| report.outcome == Outcome::Failed).count();
+    println!("== {failed} of {} steps failed, {} s", reports.len(), start.elapsed().as_secs());
+    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs a step in a child process. With a `log`, the step has the lowest priority, and its output is printed at its end.
+fn run_process(step: &Step, log: Option<&str>) -> Result<Report> {
+    let start = Instant::now();
+    let mut command = Command::new("nice");
+    command.args(["-n", if log.is_some() { "19" } else { "0" }]);
+    command.arg(env::current_exe()?).args(["step", step.name]);
+    if let Some(log) = log {
+        let file = File::create(log).with_context(|| format!("cannot create {log}"))?;
+        command.stdout(file.try_clone()?).stderr(file);
+    }
+    // `cargo run` has set these variables for xtask. Build scripts that watch them would run again.
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    let outcome = match command.status().context("cannot start `nice`")?.code() {
+        Some(0) => Outcome::Passed,
+        Some(code) if code == i32::from(SKIPPED) => Outcome::Skipped,
+        _ => Outcome::Failed,
+    };
+    if let Some(log) = log {
+        print!("{}", String::from_utf8_lossy(&fs::read(log)?));
+    }
+    Ok(Report { name: step.name, outcome, seconds: start.elapsed().as_secs() })
+}
+
+/// Runs a step in this process, and returns the exit status that [`run_all`] expects.
+pub(crate) fn run_here(project: &Project, step: &Step) -> ExitCode {
+    println!("== {}: {}", step.name, step.about);
+    let start = Instant::now();
+    let result = (step.run)(project);
+    let cpu = cpu_seconds().map(|seconds| format!(", {seconds} CPU s")).unwrap_or_default();
+    let took = format!("{} s{cpu}", start.elapsed().as_secs());
+    match result {
+        Ok(()) => {
+            println!("== {}: ok, {took}", step.name);
+            ExitCode::SUCCESS
+        }
+        Err(error) if error.is::<Skipped>() => {
+            println!("== {}: skipped: {error}", step.name);
+            ExitCode::from(SKIPPED)
+        }
+        Err(error) => {
+            println!("== {}: FAILED after {took}: {error:#}", step.name);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns the processor time of the child processes that have ended, on Linux.
+fn cpu_seconds() -> Option<u64> {
+    const TICKS_PER_SECOND: u64 = 100;
+    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    // `cutime` and `cstime` are fields 16 and 17. Field 2 ends with the parenthesis.
+    let times = stat.rsplit_once(')')?.1.split_whitespace().skip(13).take(2);
+    Some(times.map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()? / TICKS_PER_SECOND)
+}

@@ -1,0 +1,142 @@
+//! The table of steps. Each step builds what it needs, so it can run alone.
+
+use anyhow::{Context, Result, ensure};
+
+use self::Lane::{Background, Foreground};
+use self::Tier::{Ci, Full};
+use crate::project::Project;
+use crate::{bench, foreign, lint, outside, platforms, simulation, suites};
+
+/// When a step must pass.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tier {
+    /// For every change.
+    Ci,
+    /// Before a release.
+    Full,
+}
+
+impl Tier {
+    /// The subcommand that runs the tier.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Ci => "ci",
+            Full => "full",
+        }
+    }
+}
+
+/// The two lanes run at the same time. Each lane runs its steps in the order of the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// For steps that depend on real time, or that build in `target/debug`.
+    Foreground,
+    /// For steps that only compute. They get the processor time that the foreground lane leaves.
+    Background,
+}
+
+/// A named check.
+pub(crate) struct Step {
+    pub(crate) name: &'static str,
+    pub(crate) tier: Tier,
+    pub(crate) lane: Lane,
+    pub(crate) run: fn(&Project) -> Result<()>,
+    pub(crate) about: &'static str,
+}
+
+#[rustfmt::skip]
+const STEPS: &[Step] = &[
+    step(Ci, Background, "format", lint::format, "rustfmt on all code"),
+    step(Ci, Background, "dependencies", lint::dependencies, "cargo-deny: licences, sources and duplicate versions"),
+    step(Ci, Background, "workflow", lint::workflow, "actionlint on the GitHub Actions workflow"),
+    step(Ci, Background, "clippy", lint::clippy, "clippy on the workspace with all features"),
+    step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone"),
+    step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
+    step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
+    step(Ci, Foreground, "readme", suites::readme, "the README's test command, with the default settings"),
+    step(Ci, Foreground, "tests", suites::all, "the tests of all workspace members, in one build with all features"),
+    step(Ci, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
+    step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
+    step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
+    step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
+    step(Ci, Foreground, "released", outside::released, "programs, data and protocols of released versions"),
+    step(Ci, Foreground, "outside", outside::from_git, "the manual's first service, with quorate from a git URL"),
+
+    step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone"),
+    step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
+    step(Full, Background, "proofs", simulation::proofs, "model checking and all simulation tests, optimised"),
+    step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),
+    step(Full, Background, "seeded-bugs", simulation::seeded_bugs, "a sample of the seeded bugs must be caught"),
+    step(Full, Foreground, "tests-ignored", suites::ignored, "the other ignored tests: crashes, damage, random schedules, fixtures"),
+    step(Full, Foreground, "discovery-long", simulation::discovery, "10 simulated hours of failure detection"),
+    step(Full, Foreground, "build-raft", |project| suites::single_engine_build(project, "raft"), "the long tests, in a build with Raft alone and without TLS"),
+    step(Full, Foreground, "build-multi-paxos", |project| suites::single_engine_build(project, "multi-paxos"), "the same with Multi-Paxos alone"),
+    step(Full, Foreground, "build-paxos", |project| suites::single_engine_build(project, "paxos"), "the same with leaderless Paxos alone"),
+    step(Full, Foreground, "packages", outside::from_packages, "the manual's first service, with quorate from the packaged crates"),
+    step(Full, Foreground, "install", outside::install, "`cargo install --git` of quorate-kv"),
+    step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),
+    step(Full, Foreground, "etcd-clients", foreign::etcd_clients, "etcdctl and 3 client libraries against quorate-etcd and etcd"),
+    step(Full, Foreground, "kubernetes", foreign::kubernetes, "Kubernetes on members of quorate-etcd that are killed and paused"),
+    step(Full, Foreground, "benchmarks", bench::smoke::ours, "each benchmark of the workspace runs briefly"),
+    step(Full, Foreground, "benchmarks-peers", bench::smoke::peers, "each benchmark beside a peer runs briefly"),
+    step(Full, Foreground, "seeded-bugs-all", simulation::all_seeded_bugs, "every seeded bug must be caught"),
+    step(Full, Foreground, "file-systems", foreign::file_systems, "quorate-kv on 10 file systems, in a virtual machine"),
+];
+
+const fn step(
+    tier: Tier,
+    lane: Lane,
+    name: &'static str,
+    run: fn(&Project) -> Result<()>,
+    about: &'static str,
+) -> Step {
+    Step { name, tier, lane, run, about }
+}
+
+/// Returns the step with this name.
+pub(crate) fn named(name: &str) -> Result<&'static Step> {
+    let step = STEPS.iter().find(|step| step.name == name);
+    step.with_context(|| format!("no step is named {name:?}; `cargo xtask full --list` shows all steps"))
+}
+
+/// Returns the named steps, or all steps of the tier if `names` is empty.
+pub(crate) fn select(tier: Tier, names: &[String]) -> Result<Vec<&'static Step>> {
+    if names.is_empty() {
+        return Ok(STEPS.iter().filter(|step| step.tier <= tier).collect());
+    }
+    let in_tier = |name: &String| {
+        let step = named(name)?;
+        ensure!(step.tier <= tier, "{name} is a step of the full tier; run `cargo xtask full {name}`");
+        Ok(step)
+    };
+    names.iter().map(in_tier).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error_of(tier: Tier, name: &str) -> Option<String> {
+        select(tier, &[name.to_owned()]).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn select_unknown_name_fails() {
+        assert!(error_of(Full, "clip").is_some_and(|error| error.contains("--list")));
+    }
+
+    #[test]
+    fn select_full_step_in_ci_tier_names_the_command() {
+        assert!(error_of(Ci, "proofs").is_some_and(|error| error.contains("cargo xtask full proofs")));
+        assert_eq!(error_of(Full, "clippy"), None);
+    }
+
+    #[test]
+    fn contributing_lists_every_step_in_order() {
+        let page = include_str!("../../CONTRIBUTING.md");
+        let section = page.split("\n## ").find(|section| section.starts_with("Checks\n")).unwrap();
+        let listed = section.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
+        assert_eq!(listed.collect::<Vec<_>>(), names);
+    }
+}

@@ -1,0 +1,143 @@
+//! The steps that run test suites, and the build that most of these steps share.
+
+use anyhow::{Context, Result, ensure};
+use cargo_metadata::camino::Utf8PathBuf;
+use xshell::{Shell, cmd};
+
+use crate::project::{Project, is_installed, set_default};
+use crate::simulation::PROOF_SUITES;
+
+/// The suites that run on the engine that `QUORATE_ENGINE` names. Other suites mount each test once for each engine.
+const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
+
+/// One build of the whole workspace with all features, except the seeded bugs.
+///
+/// Cargo unifies features only over the packages that a command names. So every command names all packages, and selects
+/// among their targets.
+pub(crate) struct TestBuild {
+    pub(crate) sh: Shell,
+    /// The arguments of Cargo that select this build.
+    pub(crate) arguments: Vec<String>,
+    /// The directory of the programs.
+    pub(crate) programs: Utf8PathBuf,
+}
+
+impl TestBuild {
+    /// Builds all tests, programs and examples.
+    pub(crate) fn new(project: &Project) -> Result<Self> {
+        let features = project.packages().iter().flat_map(|package| package.features.keys());
+        let mut features: Vec<&str> = features.map(String::as_str).collect();
+        features.retain(|name| !name.ends_with("mutations"));
+        features.sort_unstable();
+        features.dedup();
+        let features = format!("--features={}", features.join(","));
+        let arguments =
+            ["--config=.cargo/optimised.toml", "--workspace", &features].map(String::from).to_vec();
+
+        let (sh, programs) = (project.shell()?, project.target().join("debug"));
+        let selected = &arguments;
+        cmd!(sh, "cargo build -q --profile test {selected...} --bins --examples --tests").run()?;
+        sh.set_var("QUORATE_PROGRAMS", &programs);
+        set_default(&sh, "QUORATE_ENGINE", "raft");
+        Ok(Self { sh, arguments, programs })
+    }
+
+    /// Runs the tests of `targets`. The `full` tier injects faults into real processes for longer.
+    fn run(&self, targets: &[String], which: Which) -> Result<()> {
+        set_default(&self.sh, "QUORATE_KILL_SECONDS", "15");
+        set_default(&self.sh, "QUORATE_CLIENT_SECONDS", "15");
+        run_tests(&self.sh, &[&self.arguments, targets].concat(), which)
+    }
+}
+
+/// A selection of tests by their `#[ignore]` attribute.
+#[derive(Clone, Copy)]
+pub(crate) enum Which<'a> {
+    /// The tests that are not ignored.
+    Default,
+    /// Only the ignored tests.
+    Ignored,
+    /// All tests.
+    All,
+    /// The tests whose names contain this text, ignored or not.
+    Named(&'a str),
+}
+
+/// Runs tests with nextest if it is installed, and with `cargo test` otherwise. Fails if no test is selected.
+pub(crate) fn run_tests(sh: &Shell, arguments: &[impl AsRef<str>], which: Which) -> Result<()> {
+    let arguments = &arguments.iter().map(AsRef::as_ref).collect::<Vec<_>>();
+    let filter: &[&str] = match which {
+        Which::Default => &[],
+        Which::Ignored => &["--ignored"],
+        Which::All => &["--include-ignored"],
+        Which::Named(name) => &["--include-ignored", name],
+    };
+    if is_installed(sh, "cargo-nextest") {
+        // `.config/nextest.toml` has the timeouts of the profiles. nextest has its own `--profile`.
+        let profile = if let Which::Default = which { "default" } else { "long" };
+        let arguments = arguments.iter().map(|argument| argument.replace("--profile=", "--cargo-profile="));
+        let nextest = ["--cargo-quiet", "--no-tests=fail", "--profile", profile];
+        return Ok(cmd!(sh, "cargo nextest run {nextest...} {arguments...} -- {filter...}").run()?);
+    }
+    let listed = cmd!(sh, "cargo test -q {arguments...} -- --list {filter...}").read()?;
+    ensure!(listed.lines().any(|line| line.ends_with(": test")), "no test matches {arguments:?} {filter:?}");
+    Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} -- {filter...}").run()?)
+}
+
+/// Returns the arguments of Cargo that select these integration test suites. Cargo rejects an unknown name.
+pub(crate) fn targets<'a>(suites: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    suites.into_iter().map(|suite| format!("--test={suite}")).collect()
+}
+
+/// Runs the README's test command as a newcomer does.
+pub(crate) fn readme(project: &Project) -> Result<()> {
+    let sh = project.plain_shell()?;
+    let readme = sh.read_file("README.md")?;
+    let block = readme.split_once("<!-- the test command -->\n```sh\n");
+    let command =
+        block.and_then(|(_, rest)| rest.split_once("\n```")).context("README.md has no test command")?.0;
+    Ok(cmd!(sh, "sh -ec {command}").run()?)
+}
+
+/// Runs all tests that are not ignored. The suites that select their engine at run time run on Raft.
+pub(crate) fn all(project: &Project) -> Result<()> {
+    TestBuild::new(project)?.run(&["--tests".to_owned()], Which::Default)
+}
+
+/// Runs the suites that select their engine at run time.
+pub(crate) fn on_engine(project: &Project, engine: &str) -> Result<()> {
+    let build = TestBuild::new(project)?;
+    build.sh.set_var("QUORATE_ENGINE", engine);
+    build.run(&targets(ENGINE_SUITES), Which::Default)
+}
+
+/// Runs the documentation tests, which nextest cannot run.
+pub(crate) fn doctests(project: &Project) -> Result<()> {
+    let TestBuild { sh, arguments, .. } = TestBuild::new(project)?;
+    Ok(cmd!(sh, "cargo test -q {arguments...} --doc").run()?)
+}
+
+/// Runs the ignored tests of all suites that no step of [`simulation`](crate::simulation) runs.
+pub(crate) fn ignored(project: &Project) -> Result<()> {
+    let all = project.packages().iter().flat_map(|package| &package.targets);
+    let mut selection = vec!["--lib".to_owned(), "--bins".to_owned(), "--examples".to_owned()];
+    let suites = all.filter(|target| target.is_test()).map(|target| target.name.as_str());
+    selection.extend(targets(suites.filter(|suite| !PROOF_SUITES.contains(suite) && *suite != "mutations")));
+    let build = TestBuild::new(project)?;
+    build.run(&selection, Which::Ignored)?;
+    for engine in ["multi-paxos", "paxos"] {
+        build.sh.set_var("QUORATE_ENGINE", engine);
+        build.run(&targets(ENGINE_SUITES), Which::Ignored)?;
+    }
+    Ok(())
+}
+
+/// Runs the tests of the library and of kv in a build with one engine, as most services have it.
+pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()> {
+    let sh = project.shell()?;
+    let features = format!("--features={engine},tcp,file,client,long");
+    let packages = ["--package=quorate", "--package=quorate-tests", "--package=quorate-kv"];
+    let arguments = [&packages[..], &["--no-default-features", &features]].concat();
+    run_tests(&sh, &arguments, Which::Default)?;
+    Ok(cmd!(sh, "cargo test -q {arguments...} --doc").run()?)
+}
