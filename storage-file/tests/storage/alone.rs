@@ -8,7 +8,6 @@ use quorate_storage_file::faulty::{Failure, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
-use crate::snapshots;
 
 #[test]
 fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
@@ -60,9 +59,8 @@ fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
     for options in [INLINE, THREADED] {
         let (_, plan, mut log) = new_faulty_log(3, options);
         log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
-        // What a start does in the background is done by then.
-        snapshots::latest(&log).unwrap();
-        plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::Other));
+        // A background thread may sync the next segment first.
+        (1..100).for_each(|nth| plan.fail(Operation::Sync, nth, Failure::Error(ErrorKind::Other)));
         let failed = log.submit_and_wait(WriteSeq(2), put([entry(2, 1, 50)]));
         assert!(matches!(failed, Err(StorageError::Io { .. })), "{failed:?}");
         let writes = plan.count(Operation::Write);
