@@ -12,7 +12,7 @@ on:
         type: choice
         options: [ci, full]
       steps:
-        description: Steps of the tier, separated by spaces. The default is all steps.
+        description: Steps of the tier, separated by spaces. The whole full tier exceeds the time limit of a job.
 
 permissions:
   contents: read

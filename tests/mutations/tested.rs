@@ -42,13 +42,24 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
 
 /// How many tests of the suite fail with this bug on; `None` when they do not end.
 pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["--config", ".cargo/optimised.toml", "test", "--no-fail-fast"]).args(suite);
+    let cargo_test = |option: &str| {
+        let mut command = Command::new(env!("CARGO"));
+        command
+            .args(["--config", ".cargo/optimised.toml", "test", option])
+            .args(suite)
+            .current_dir(tests::root());
+        command
+    };
+    // The build must not count towards the time limit.
+    assert!(
+        cargo_test("--no-run").output().expect("cargo runs").status.success(),
+        "{suite:?} does not build"
+    );
+    let mut command = cargo_test("--no-fail-fast");
     // The long tests of groups would take minutes for each bug.
     if !suite.contains(&"groups::") {
         command.args(["--", "--include-ignored"]);
     }
-    command.current_dir(tests::root());
     command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // theirs is a range
     command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped());
     if let Some(name) = mutation {

@@ -7,9 +7,16 @@ use crate::project::{Project, require};
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 
-/// Allows what `clippy.toml` denies for the pure crates. The members of the workspace have this in their lints.
-const IMPURE: [&str; 3] =
-    ["-Aclippy::disallowed_macros", "-Aclippy::disallowed_methods", "-Aclippy::disallowed_types"];
+/// The lints for packages outside of the workspace. The last 3 allow what `clippy.toml` lists for the pure crates.
+const OUTSIDE_LINTS: [&str; 7] = [
+    "-Funsafe_code",
+    "-Dclippy::dbg_macro",
+    "-Dclippy::todo",
+    "-Dclippy::unimplemented",
+    "-Aclippy::disallowed_macros",
+    "-Aclippy::disallowed_methods",
+    "-Aclippy::disallowed_types",
+];
 
 /// The packages outside of the workspace, with the targets that compile.
 const OUTSIDE: [(&str, &str); 4] = [
@@ -71,12 +78,14 @@ pub(crate) fn clippy(project: &Project) -> Result<()> {
 pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
     let sh = shell(project)?;
     for (directory, targets) in OUTSIDE {
-        // A fixture uses the versions of the workspace.
+        let mut clippy = cmd!(sh, "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}");
         if directory.starts_with("tests/") {
+            // A fixture has no lock file of its own, and uses the versions of the workspace.
             sh.copy_file("Cargo.lock", directory)?;
+        } else {
+            clippy = clippy.arg("--locked");
         }
-        let clippy = cmd!(sh, "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}");
-        clippy.args(DENY_WARNINGS).args(IMPURE).run()?;
+        clippy.args(DENY_WARNINGS).args(OUTSIDE_LINTS).run()?;
     }
     Ok(())
 }

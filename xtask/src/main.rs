@@ -55,7 +55,7 @@ impl Selection {
             steps.iter().for_each(|step| println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about));
             return Ok(ExitCode::SUCCESS);
         }
-        runner::run_all(&Project::open()?, &steps)
+        runner::run_all(&Project::open()?, &steps, self.steps.is_empty())
     }
 }
 

@@ -38,13 +38,13 @@ impl fmt::Display for Skipped {
 
 impl std::error::Error for Skipped {}
 
-/// The workspace that contains this crate.
+/// The workspace that contains the current directory.
 pub(crate) struct Project(Metadata);
 
 impl Project {
     /// Reads the manifests of the workspace.
     pub(crate) fn open() -> Result<Self> {
-        Ok(Self(MetadataCommand::new().current_dir(env!("CARGO_MANIFEST_DIR")).no_deps().exec()?))
+        Ok(Self(MetadataCommand::new().no_deps().exec()?))
     }
 
     /// The root directory.

@@ -1,11 +1,13 @@
 //! Runs steps in two lanes, each step in a process of its own, and prints a summary.
 
 use std::fs::{self, File};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 use std::{env, thread};
 
 use anyhow::{Context, Result, anyhow};
+use cargo_metadata::camino::Utf8Path;
 
 use crate::project::{Project, SKIPPED, Skipped};
 use crate::steps::{Lane, Step};
@@ -26,22 +28,25 @@ struct Report {
 }
 
 /// Runs all `steps`, even after a failure, so that one run shows every failure.
-pub(crate) fn run_all(project: &Project, steps: &[&Step]) -> Result<ExitCode> {
+///
+/// A skipped step fails the run unless `may_skip` is true.
+pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Result<ExitCode> {
     let start = Instant::now();
     let has_foreground = steps.iter().any(|step| step.lane == Lane::Foreground);
-    let run_lane = |lane: Lane| {
-        let (logs, steps) =
-            (project.target().join("xtask/logs"), steps.iter().filter(move |s| s.lane == lane));
-        move || -> Result<Vec<Report>> {
-            fs::create_dir_all(&logs)?;
-            let log_of = |step: &Step| logs.join(format!("{}.log", step.name)).into_string();
-            let is_background = lane == Lane::Background && has_foreground;
-            steps.map(|step| run_process(step, is_background.then(|| log_of(step)).as_deref())).collect()
-        }
+    // Cargo may replace this program during the run. `current_exe` then returns a path that does not exist.
+    let (xtask, logs) = (env::current_exe()?, project.target().join("xtask/logs"));
+    fs::create_dir_all(&logs)?;
+    let run_lane = |lane: Lane| -> Result<Vec<Report>> {
+        let has_log = lane == Lane::Background && has_foreground;
+        let run = |step: &&Step| {
+            let log = has_log.then(|| logs.join(format!("{}.log", step.name)));
+            run_process(&xtask, step, log.as_deref())
+        };
+        steps.iter().filter(|step| step.lane == lane).map(run).collect()
     };
     let reports = thread::scope(|scope| {
-        let background = scope.spawn(run_lane(Lane::Background));
-        let foreground = run_lane(Lane::Foreground)()?;
+        let background = scope.spawn(|| run_lane(Lane::Background));
+        let foreground = run_lane(Lane::Foreground)?;
         let background = background.join().map_err(|_| anyhow!("the background lane panicked"))??;
         anyhow::Ok(background.into_iter().chain(foreground).collect::<Vec<_>>())
     })?;
@@ -55,17 +60,18 @@ pub(crate) fn run_all(project: &Project, steps: &[&Step]) -> Result<ExitCode> {
         };
         println!("{name:<24}{outcome:<8}{seconds:>6} s");
     }
-    let failed = reports.iter().filter(|report| report.outcome == Outcome::Failed).count();
-    println!("== {failed} of {} steps failed, {} s", reports.len(), start.elapsed().as_secs());
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let [passed, skipped, failed] = [Outcome::Passed, Outcome::Skipped, Outcome::Failed]
+        .map(|outcome| reports.iter().filter(|report| report.outcome == outcome).count());
+    println!("== {passed} passed, {skipped} skipped, {failed} failed, {} s", start.elapsed().as_secs());
+    Ok(if failed == 0 && (skipped == 0 || may_skip) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs a step in a child process. With a `log`, the step has the lowest priority, and its output is printed at its end.
-fn run_process(step: &Step, log: Option<&str>) -> Result<Report> {
+fn run_process(xtask: &Path, step: &Step, log: Option<&Utf8Path>) -> Result<Report> {
     let start = Instant::now();
     let mut command = Command::new("nice");
     command.args(["-n", if log.is_some() { "19" } else { "0" }]);
-    command.arg(env::current_exe()?).args(["step", step.name]);
+    command.arg(xtask).args(["step", step.name]);
     if let Some(log) = log {
         let file = File::create(log).with_context(|| format!("cannot create {log}"))?;
         command.stdout(file.try_clone()?).stderr(file);

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::project::{ENGINES, Project, set_default};
-use crate::suites::{TestBuild, Which, run_tests, targets};
+use crate::suites::{TestBuild, Which, allow_long_tests, run_tests, targets};
 
 /// The suites whose ignored tests need an optimised build.
 pub(crate) const PROOF_SUITES: [&str; 3] = ["model", "simulation", "groups"];
@@ -46,9 +46,7 @@ fn simulate(sh: &Shell, simulator: &str, seeds: &str) -> Result<()> {
 
 /// Runs all tests of the model checkers and of the simulators.
 pub(crate) fn proofs(project: &Project) -> Result<()> {
-    let sh = project.shell()?;
-    set_default(&sh, "QUORATE_SECONDS", "20");
-    run_optimised(&sh, &PROOF_SUITES, Which::All)
+    run_optimised(&project.shell()?, &PROOF_SUITES, Which::All)
 }
 
 /// Checks that the simulators catch a sample of the seeded bugs.
@@ -64,6 +62,7 @@ pub(crate) fn all_seeded_bugs(project: &Project) -> Result<()> {
 }
 
 fn run_optimised(sh: &Shell, suites: &[&str], which: Which) -> Result<()> {
+    allow_long_tests(sh);
     run_tests(sh, &[PROOF_BUILD.map(String::from).to_vec(), targets(suites.iter().copied())].concat(), which)
 }
 
@@ -71,6 +70,7 @@ fn run_optimised(sh: &Shell, suites: &[&str], which: Which) -> Result<()> {
 pub(crate) fn discovery(project: &Project) -> Result<()> {
     let TestBuild { sh, mut arguments, .. } = TestBuild::new(project)?;
     set_default(&sh, "QUORATE_SIMULATED_SECONDS", "36000");
+    allow_long_tests(&sh);
     arguments.push("--lib".to_owned());
     run_tests(&sh, &arguments, Which::Named("no_living_machine_is_suspected"))
 }

@@ -53,7 +53,7 @@ const STEPS: &[Step] = &[
     step(Ci, Background, "features", lint::features, "clippy on the library with each feature alone"),
     step(Ci, Background, "rustdoc", lint::rustdoc, "the API documentation, without warnings"),
     step(Ci, Background, "clippy-outside", lint::clippy_outside, "clippy on the fixtures and on the benchmarks of peers"),
-    step(Ci, Foreground, "readme", suites::readme, "the README's test command, with the default settings"),
+    step(Ci, Foreground, "readme", suites::readme, "the README's test command and example, with the default settings"),
     step(Ci, Foreground, "tests", suites::all, "the tests of all workspace members, in one build with all features"),
     step(Ci, Foreground, "tests-multi-paxos", |project| suites::on_engine(project, "multi-paxos"), "the suites that select their engine at run time, on Multi-Paxos"),
     step(Ci, Foreground, "tests-paxos", |project| suites::on_engine(project, "paxos"), "the same suites on leaderless Paxos"),
@@ -78,7 +78,7 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "etcd-clients", foreign::etcd_clients, "etcdctl and 3 client libraries against quorate-etcd and etcd"),
     step(Full, Foreground, "kubernetes", foreign::kubernetes, "Kubernetes on members of quorate-etcd that are killed and paused"),
     step(Full, Foreground, "benchmarks", bench::smoke::ours, "each benchmark of the workspace runs briefly"),
-    step(Full, Foreground, "benchmarks-peers", bench::smoke::peers, "each benchmark beside a peer runs briefly"),
+    step(Full, Foreground, "benchmarks-peers", bench::smoke::peers, "each comparison with another library or server runs briefly"),
     step(Full, Foreground, "seeded-bugs-all", simulation::all_seeded_bugs, "every seeded bug must be caught"),
     step(Full, Foreground, "file-systems", foreign::file_systems, "quorate-kv on 10 file systems, in a virtual machine"),
 ];

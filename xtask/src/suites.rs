@@ -7,7 +7,8 @@ use xshell::{Shell, cmd};
 use crate::project::{Project, is_installed, set_default};
 use crate::simulation::PROOF_SUITES;
 
-/// The suites that run on the engine that `QUORATE_ENGINE` names. Other suites mount each test once for each engine.
+/// The suites that run on the engine that `QUORATE_ENGINE` names. Most other suites mount each test once for each engine.
+/// Examples run on the default engine of their build, so [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
 /// One build of the whole workspace with all features, except the seeded bugs.
@@ -73,15 +74,19 @@ pub(crate) fn run_tests(sh: &Shell, arguments: &[impl AsRef<str>], which: Which)
         Which::Named(name) => &["--include-ignored", name],
     };
     if is_installed(sh, "cargo-nextest") {
-        // `.config/nextest.toml` has the timeouts of the profiles. nextest has its own `--profile`.
-        let profile = if let Which::Default = which { "default" } else { "long" };
+        // nextest has profiles of its own.
         let arguments = arguments.iter().map(|argument| argument.replace("--profile=", "--cargo-profile="));
-        let nextest = ["--cargo-quiet", "--no-tests=fail", "--profile", profile];
-        return Ok(cmd!(sh, "cargo nextest run {nextest...} {arguments...} -- {filter...}").run()?);
+        return Ok(cmd!(sh, "cargo nextest run --cargo-quiet --no-tests=fail {arguments...} -- {filter...}")
+            .run()?);
     }
     let listed = cmd!(sh, "cargo test -q {arguments...} -- --list {filter...}").read()?;
     ensure!(listed.lines().any(|line| line.ends_with(": test")), "no test matches {arguments:?} {filter:?}");
     Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} -- {filter...}").run()?)
+}
+
+/// Selects the profile of `.config/nextest.toml` for tests that compute for minutes.
+pub(crate) fn allow_long_tests(sh: &Shell) {
+    sh.set_var("NEXTEST_PROFILE", "long");
 }
 
 /// Returns the arguments of Cargo that select these integration test suites. Cargo rejects an unknown name.
@@ -89,14 +94,20 @@ pub(crate) fn targets<'a>(suites: impl IntoIterator<Item = &'a str>) -> Vec<Stri
     suites.into_iter().map(|suite| format!("--test={suite}")).collect()
 }
 
-/// Runs the README's test command as a newcomer does.
+/// Runs the README's test command and its example as a newcomer does.
 pub(crate) fn readme(project: &Project) -> Result<()> {
     let sh = project.plain_shell()?;
     let readme = sh.read_file("README.md")?;
     let block = readme.split_once("<!-- the test command -->\n```sh\n");
     let command =
         block.and_then(|(_, rest)| rest.split_once("\n```")).context("README.md has no test command")?.0;
-    Ok(cmd!(sh, "sh -ec {command}").run()?)
+    cmd!(sh, "sh -ec {command}").run()?;
+    let printed = cmd!(sh, "cargo run -q --example counter").read()?;
+    ensure!(
+        printed.starts_with("engine raft") && printed.ends_with("c reads 42"),
+        "the counter printed {printed:?}"
+    );
+    Ok(())
 }
 
 /// Runs all tests that are not ignored. The suites that select their engine at run time run on Raft.
@@ -124,6 +135,8 @@ pub(crate) fn ignored(project: &Project) -> Result<()> {
     let suites = all.filter(|target| target.is_test()).map(|target| target.name.as_str());
     selection.extend(targets(suites.filter(|suite| !PROOF_SUITES.contains(suite) && *suite != "mutations")));
     let build = TestBuild::new(project)?;
+    allow_long_tests(&build.sh);
+    set_default(&build.sh, "QUORATE_SECONDS", "5");
     build.run(&selection, Which::Ignored)?;
     for engine in ["multi-paxos", "paxos"] {
         build.sh.set_var("QUORATE_ENGINE", engine);

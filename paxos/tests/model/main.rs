@@ -84,7 +84,7 @@ fn one_ballot_and_a_crash_choose_one_value() {
 }
 
 #[test]
-#[ignore = "takes half a minute with optimisation: part of CI's proofs"]
+#[ignore = "takes half a minute with optimisation"]
 fn two_ballots_of_two_proposers_and_a_crash_choose_one_value() {
     let (ballots, crashes) = (bound("QUORATE_BALLOTS", 2), bound("QUORATE_CRASHES", 1));
     explore(&Bounds { acceptors: 3, proposers: 2, ballots, crashes });

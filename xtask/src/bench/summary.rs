@@ -38,7 +38,6 @@ pub(super) fn measure(project: &Project, sh: &Shell, effort: Effort, directory: 
         format!("{tables} {effort}").replace("{cores}", &cores).split_whitespace().map(String::from).collect()
     };
     save("machine", machine(sh, &cores)?)?;
-    save("etcd", etcd::measure(project, sh, effort, &options("", "--seconds 0.5 --rounds 11"))?)?;
 
     let (profile, _) = effort.profile();
     let bench_profile = (effort == Effort::Smoke).then_some(profile);
@@ -59,7 +58,8 @@ pub(super) fn measure(project: &Project, sh: &Shell, effort: Effort, directory: 
         );
         save(name, cargo.args(options(table, effort)).read()?)?;
     }
-    Ok(())
+    eprintln!("measuring etcd");
+    Ok(save("etcd", etcd::measure(project, sh, effort, &options("", "--seconds 0.5 --rounds 11"))?)?)
 }
 
 /// Returns a line with the date, the processor, the kernel and the compiler.

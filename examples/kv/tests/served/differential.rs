@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::decode::decode;
 use tempfile::TempDir;
@@ -116,8 +116,12 @@ fn every_command_is_answered_as_redis_answers_it() {
     let cluster = Cluster::start();
     let mut redis = Wire::connect(original.port);
     let mut members = MEMBERS.map(|id| Wire::connect(cluster.client_port(id)));
-    let lines = LINES.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    for (turn, line) in lines.enumerate() {
+    let mut section_start = Instant::now();
+    for (turn, line) in LINES.lines().filter(|line| !line.is_empty()).enumerate() {
+        if line.starts_with('#') {
+            section_start = Instant::now();
+            continue;
+        }
         if let Ok(tenths) = line.parse::<u64>() {
             sleep(Duration::from_millis(100 * tenths));
             continue;
@@ -125,8 +129,21 @@ fn every_command_is_answered_as_redis_answers_it() {
         let bytes = encode(&words(line));
         // Each command goes through another member: it must make no difference.
         let ours = members[turn % MEMBERS.len()].exchange(&bytes);
-        assert_eq!(comparable(line, ours), comparable(line, redis.exchange(&bytes)), "{line}");
+        let theirs = redis.exchange(&bytes);
+        if let Some((ours, theirs)) = seconds_left(line, &ours).zip(seconds_left(line, &theirs)) {
+            // A TTL is set in the section that reads it. The servers count from different moments of that section.
+            let tolerance = (section_start.elapsed() + Duration::from_millis(500)).as_secs();
+            assert!(ours.abs_diff(theirs) <= tolerance, "{line}: {ours} s, but {theirs} s in Redis");
+        } else {
+            assert_eq!(comparable(line, ours), comparable(line, theirs), "{line}");
+        }
     }
+}
+
+/// Returns the response to `TTL` for a key that has a time to live.
+fn seconds_left(line: &str, response: &str) -> Option<u64> {
+    line.strip_prefix("TTL ")?;
+    response.strip_prefix(':')?.strip_suffix("\\r\\n")?.parse().ok()
 }
 
 /// KEYS has no order in Redis.

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::files::Files;
-use crate::processes::{Cluster, answer_of, kv, wait_for};
+use crate::processes::{Cluster, answer_of, assert_refused, kv, wait_for};
 use tests::ports::free_ports;
 
 /// Whether this client is installed. Prints that the test is skipped if not.
@@ -96,6 +96,5 @@ fn clients_with_sessions_must_use_tls_once_there_is_a_certificate() {
     let cluster = encrypting(&folder, &["--client-listen", "{sessions}"]).started();
     let set = |options: &[&str]| answer_of(cluster.session_client().args(options).args(["SET", "k", "v"]));
     assert_eq!(set(&["--tls-ca", &folder.path("ca.pem")]), Ok("OK".to_owned()));
-    let refused = set(&["--deadline", "1"]).expect_err("it is refused");
-    assert!(refused.contains("it demands TLS"), "{refused}");
+    assert_refused(cluster.session_client().args(["--deadline", "1", "SET", "k", "v"]), "it demands TLS");
 }

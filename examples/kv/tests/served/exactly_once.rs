@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use testkit::Random;
 
-use crate::processes::{Cluster, MEMBERS, answer_of, wait_for};
+use crate::processes::{Cluster, MEMBERS, answer_of, assert_refused, wait_for};
 use tests::engines::Needs;
 use tests::selected;
 
@@ -151,9 +151,8 @@ fn a_client_says_what_is_answered_and_what_is_wrong() {
     assert!(wrong(&["INCR", "greeting"]).contains("ERR value is not an integer"));
     assert!(wrong(&["DANCE"]).contains("unknown command 'DANCE'"));
     assert!(wrong(&["ADMIN", "MEMBERS"]).contains("use redis-cli, or `kv admin`"));
-    assert!(
-        wrong(&["--cluster", "other", "--deadline", "1", "GET", "n"]).contains("belongs to the cluster kv")
-    );
+    let other_cluster = ["--cluster", "other", "--deadline", "1", "GET", "n"];
+    assert_refused(cluster.session_client().args(other_cluster), "belongs to the cluster kv");
     let nobody = crate::processes::kv().args(["client", "GET", "n"]).output().expect("kv starts");
     assert!(String::from_utf8_lossy(&nobody.stderr).contains("--servers"));
 }

@@ -41,6 +41,7 @@ fn random_kills_lose_nothing_that_was_acknowledged_and_every_history_is_lineariz
             (0..WRITERS).map(|id| threads.spawn(move || write(id, ports, stop, written))).collect();
         let kills =
             kill_at_random(&mut cluster, Duration::from_secs(seconds), &mut Random::new(seed), written);
+        wait_for("the rivals to write", || (load.answered() > 100).then_some(()));
         stop.store(true, Ordering::Relaxed);
         load.stop();
         rivals.into_iter().for_each(|rival| rival.join().expect("no rival panics"));
@@ -53,7 +54,6 @@ fn random_kills_lose_nothing_that_was_acknowledged_and_every_history_is_lineariz
         let held = contents.get(&key).map_or(0, |value| value.parse().expect("a number"));
         assert!((acknowledged..=tried).contains(&held), "{key} is {held}, not {acknowledged} to {tried}");
     }
-    assert!(load.answered() > 100, "the rivals wrote next to nothing");
     println!("one order explains {} calls to keys that all share", load.assert_linearizable());
     for id in MEMBERS {
         let bytes = bytes_in(&cluster.data(id));

@@ -10,7 +10,7 @@ use redis::RedisResult;
 use crate::console::told;
 use crate::differential::encode;
 use crate::files::Files;
-use crate::processes::{Cluster, answer_of, command, connect, last_output_of, wait_for};
+use crate::processes::{Cluster, answer_of, assert_refused, command, connect, last_output_of, wait_for};
 use tests::ports::free_ports;
 use tests::process::Process;
 
@@ -61,8 +61,7 @@ fn each_password_and_each_secret_permits_what_it_is_for() {
         )
     };
     assert_eq!([get(&service), get(&operator)], ["v", "v"].map(|value| Ok(value.to_owned())));
-    let none = answer_of(cluster.session_client().args(["--deadline", "1", "GET", "k"]));
-    assert!(none.is_err_and(|said| said.contains("secret")));
+    assert_refused(cluster.session_client().args(["--deadline", "1", "GET", "k"]), "secret");
     let snapshot = |secret: &str| {
         let secret = Secret::from_file(secret).expect("it is one");
         let member = format!("127.0.0.1:{}", cluster.session_port(1));

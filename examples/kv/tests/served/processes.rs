@@ -337,6 +337,17 @@ pub(crate) fn answer_of(command: &mut Command) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
+/// Runs a client with a short deadline until its error contains `cause`. The client must fail each time.
+///
+/// On a busy machine the deadline may pass before a member has told the client the cause.
+pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
+    wait_for(cause, || {
+        let error = answer_of(client).expect_err("the client is refused");
+        println!("{error}");
+        error.contains(cause).then_some(())
+    });
+}
+
 /// Starts a program, and waits for the first line of its output.
 pub(crate) fn first_line_of(command: &mut Command) -> (Process, String) {
     let mut process = Process::start(command.stdout(Stdio::piped()));

@@ -106,7 +106,7 @@ fn a_killed_machine_is_suspected_within_three_seconds_and_by_all_within_five() {
     }
 }
 
-/// `cargo xtask full discovery-long` sets `QUORATE_SIMULATED_SECONDS=36000`, which are ten hours.
+/// `cargo xtask full discovery-long` sets `QUORATE_SIMULATED_SECONDS=36000` (10 hours).
 #[test]
 fn no_living_machine_is_suspected() {
     let time = Duration::from_secs(effort("QUORATE_SIMULATED_SECONDS", 600));
