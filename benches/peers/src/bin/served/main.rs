@@ -84,6 +84,17 @@ fn measure<C: Client + Send + Sync + 'static>(
     })
 }
 
+/// Puts every key, so that a get finds it.
+fn fill<C: Client>(members: &[String]) -> Result<(), Failure> {
+    Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let connected = C::connect(members, 1).await?;
+        for key in 0..KEYS {
+            connected[0].ask(Request::Put, format!("key-{key}")).await?;
+        }
+        Ok(())
+    })
+}
+
 fn main() -> Result<(), Failure> {
     if std::env::args_os().nth(1).is_some_and(|first| first == relay::NODE) {
         return relay::Node::parse_from(std::env::args_os().skip(1)).run();
@@ -101,7 +112,12 @@ fn main() -> Result<(), Failure> {
         _ => measure::<redis::Connection>(&relay, clients, time, request),
     };
     let count = if alone.is_empty() { REDIS } else { NAMES.len() };
-    // Every key is there before it is asked for.
+    fill::<etcd::Connection>(&options.etcd)?;
+    fill::<redis::Connection>(&options.kv)?;
+    if !alone.is_empty() {
+        fill::<redis::Connection>(&alone)?;
+    }
+    // A warm-up.
     (0..count).try_for_each(|contestant| run(contestant, 16, Request::Put).map(drop))?;
     println!(
         "\nThree members each, one disk, synced; values of {VALUE_BYTES} bytes; clients at the leader; median of {} \
