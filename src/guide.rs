@@ -45,7 +45,8 @@ macro_rules! pages {
     ($links:expr; $($(#[$when:meta])* $module:ident $name:literal,)*) => {$(
         $(#[$when])*
         #[doc = $links]
-        #[doc = include_str!(concat!("../docs/", $name, ".md"))]
+        // Only rustdoc reads the page. Otherwise each edit of the manual would rebuild this crate and all tests.
+        #[cfg_attr(any(doc, doctest), doc = include_str!(concat!("../docs/", $name, ".md")))]
         pub mod $module {}
     )*};
 }
