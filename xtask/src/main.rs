@@ -59,8 +59,15 @@ impl Selection {
     }
 }
 
-fn main() -> Result<ExitCode> {
-    match Task::parse() {
+fn main() -> ExitCode {
+    run(Task::parse()).unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+fn run(task: Task) -> Result<ExitCode> {
+    match task {
         Task::Ci(selection) => selection.run(Tier::Ci),
         Task::Full(selection) => selection.run(Tier::Full),
         Task::Bench(benchmark) => benchmark.run(&Project::open()?).map(|()| ExitCode::SUCCESS),
