@@ -82,15 +82,18 @@ impl Driver {
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>, cluster: String) {
         let mut buffer = vec![0; BYTES_MAX];
         let (mut logged, mut published) = (self.began, self.began);
+        let mut published_version = self.agent.gossip().me().version;
         loop {
             if let Err(error) = self.save().await {
                 self.placed.send_modify(|placed| *placed = Err(error));
                 return;
             }
             self.send().await;
-            if published.elapsed() >= PUBLISH_EVERY {
-                published = Instant::now();
-                self.machines.send_replace(self.agent.gossip().machines());
+            // A change of this machine is published before the next command, so `machines` never contradicts `assignment`.
+            let version = self.agent.gossip().me().version;
+            if version != published_version || published.elapsed() >= PUBLISH_EVERY {
+                (published, published_version) = (Instant::now(), version);
+                self.publish();
                 #[cfg(feature = "metrics")]
                 crate::gauges::record(&cluster, &self.machines.borrow());
             }
@@ -111,6 +114,10 @@ impl Driver {
                 },
             }
         }
+    }
+
+    fn publish(&self) {
+        self.machines.send_replace(self.agent.gossip().machines());
     }
 
     fn receive(&mut self, from: SocketAddr, sealed: &[u8]) {
@@ -142,6 +149,7 @@ impl Driver {
                 self.has_left = true;
                 self.agent.set_presence(Presence::Left);
                 self.send().await;
+                self.publish();
                 let _ = done.send(());
             }
             Command::Assignment(answer) => drop(answer.send(self.agent.assignment())),

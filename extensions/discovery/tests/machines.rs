@@ -52,6 +52,8 @@ impl Site {
         let start = async || self.config.clone().start("site", &seeds, &address, &folder).await.ok();
         let discovery = eventually("its port", start).await;
         let place = timeout(PATIENCE, discovery.assignment()).await.expect("it gets a place").unwrap();
+        let is_own = |machine: &Machine| machine.node == Some(place.node) && machine.address == address;
+        assert!(discovery.machines().iter().any(is_own), "`machines` lacks the assigned node");
         let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
         // The storage cannot tell an image of a whole disk from the original.
         let log = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
