@@ -17,7 +17,7 @@ use benches::process::number;
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
-use quorate::{FileLog, FileLogs, Host, HostConfig, Node, Raw, Tcp};
+use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::spawn_blocking;
@@ -26,7 +26,7 @@ use tokio::time::sleep;
 const CLIENTS: usize = 256;
 const COMMAND: Raw = Raw(Bytes::from_static(&[7; 256]));
 const IDS: [u64; 3] = [1, 2, 3];
-/// Writes to each group before it is measured: enough for its state machine to come to the group's task.
+/// Writes to each group before it is measured.
 const WARM_UP: usize = 300;
 
 struct Cluster {
@@ -47,7 +47,7 @@ async fn transports() -> Result<Vec<Tcp>, Failure> {
 
 impl Cluster {
     /// With 0 groups: one group of nodes without hosts.
-    async fn start(groups: u32, runtimes: &[Handle; 3], config: HostConfig) -> Result<Self, Failure> {
+    async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let (mut hosts, mut alone) = (Vec::new(), Vec::new());
         for (id, tcp) in IDS.into_iter().zip(transports().await?) {
@@ -62,7 +62,7 @@ impl Cluster {
                 );
             } else {
                 let host = Host::builder("bench", id).storage(FileLogs::open(path)?).transport(tcp);
-                hosts.push(host.config(config).start()?);
+                hosts.push(host.start()?);
             }
         }
         let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
@@ -115,8 +115,7 @@ impl Cluster {
     }
 }
 
-/// The latency of single writes with pauses between them. A thread makes the pauses: the runtime's timer would end them just when it
-/// ends those of a paced group.
+/// The latency of single writes with pauses between them. A thread makes the pauses, because the runtime's timer has a resolution of 1 ms.
 async fn seldom(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Result<Latency, Failure> {
     let (runtime, leader) = (&cluster.runtimes[leader.id().0 as usize - 1], leader.clone());
     let writes = async move {
@@ -162,18 +161,13 @@ async fn beside(
     Ok(())
 }
 
-async fn neighbours(paced: &Cluster, duration: (Duration, u64)) -> Result<(), Failure> {
+async fn neighbours(cluster: &Cluster, duration: (Duration, u64)) -> Result<(), Failure> {
     println!(
         "\n| an idle group | p50 in ms alone / beside a heavy group / ratio | p99 | that group's writes per second |"
     );
     println!("|---|---|---|---|");
-    let unpaced = Cluster::start(16, &paced.runtimes, HostConfig::default().paces(false)).await?;
-    // Its logs do what is left of their start.
-    sleep(duration.0 * 3).await;
-    beside(paced, ("led by the same host", true), duration).await?;
-    beside(paced, ("led by another host", false), duration).await?;
-    beside(&unpaced, ("led by the same host, with `paces(false)`", true), duration).await?;
-    unpaced.stop().await;
+    beside(cluster, ("led by the same host", true), duration).await?;
+    beside(cluster, ("led by another host", false), duration).await?;
     Ok(())
 }
 
@@ -198,7 +192,7 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     };
     let mut clusters = Vec::new();
     for count in &counts {
-        clusters.push(Cluster::start(*count, runtimes, HostConfig::default()).await?);
+        clusters.push(Cluster::start(*count, runtimes).await?);
     }
     let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
     for round in 0..rounds as usize {

@@ -93,12 +93,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Appends to `out` what a leader knows of each other member. A follower appends nothing.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
-    /// Asks the processor for what the next step needs outside of this value.
     #[doc(hidden)]
+    #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}
 
-    /// How many voters must hold an entry before it is committed; a majority by default. A thrifty leader sends to so many at once, itself
-    /// included.
+    /// Returns how many voters must store an entry before it is committed. The default is a majority. The node uses this number to reject a
+    /// membership change that would leave too few reachable voters.
     fn commit_quorum(&self) -> usize {
         crate::quorum::majority(self.membership().voters().len())
     }

@@ -80,8 +80,6 @@ pub mod mutation;
 mod options;
 mod payload;
 mod position;
-#[doc(hidden)]
-pub mod prefetch;
 mod prng;
 #[cfg(feature = "protobuf")]
 mod protobuf;
@@ -93,7 +91,6 @@ mod serde_snapshot;
 mod session;
 mod shown;
 mod simple_log;
-mod small_queue;
 mod snapshot_storage;
 mod state_machine;
 mod time;
@@ -148,8 +145,6 @@ pub use serde_snapshot::StateFormat;
 pub use serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use session::{SessionId, SessionOp};
 pub use simple_log::{Simple, SimpleLog, SimpleReader};
-#[doc(hidden)]
-pub use small_queue::SmallQueue;
 pub use snapshot_storage::{
     Delivery, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
 };

@@ -120,8 +120,8 @@ pub trait LogStorage: Send + 'static {
     /// A reader. Cheap to make, and independent of the writer. Called after [`attach`](Self::attach).
     fn reader(&self) -> Self::Reader;
 
-    /// Asks the processor for what the next calls need outside of this value.
     #[doc(hidden)]
+    #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}
 
     /// The snapshots beside this log. Without snapshots the log is never compacted and grows for ever.

@@ -292,13 +292,6 @@ impl Membership {
         Some(incoming.min(quorum::majority_reached(&self.all.outgoing, scratch, reached)?))
     }
 
-    /// Asks the processor for the members ahead of their use.
-    #[doc(hidden)]
-    #[inline]
-    pub fn prefetch_parts(&self) {
-        crate::prefetch::prefetch(&*self.all);
-    }
-
     /// Whether one is an unchanged clone of the other. Unlike `==`, it reads none of the members.
     #[doc(hidden)]
     #[inline]

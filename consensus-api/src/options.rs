@@ -179,6 +179,9 @@ pub fn check_amount<T: Amount>(
 /// ```
 ///
 /// Units are ns, us, ms, s, min, h, days, and KiB, MiB, GiB, TiB; a count has none. An `Option` may always be `None`.
+///
+/// A released option that no longer has an effect goes into `ignored { name: Type = default, }`, before `fits`. Its field and its setter
+/// are hidden and deprecated.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! options {
@@ -187,6 +190,7 @@ macro_rules! options {
         pub struct $name:ident {
             $($(#[$doc:meta])* $option:ident: $type:ty = $default:tt in $range:tt,)*
         }
+        $(ignored { $($ignored:ident: $ignored_type:ty = $ignored_default:expr,)* })?
         $(fits $fits:path;)?
     ) => {
         $(#[$about])*
@@ -198,11 +202,17 @@ macro_rules! options {
                 #[doc = concat!("**", $crate::option_words!($default $range), ".**")]
                 pub $option: $type,
             )*
+            $($(
+                #[doc(hidden)]
+                #[deprecated(note = "this option has no effect")]
+                pub $ignored: $ignored_type,
+            )*)?
         }
 
         impl Default for $name {
+            #[allow(deprecated)]
             fn default() -> Self {
-                Self { $($option: $crate::option_default!($default),)* }
+                Self { $($option: $crate::option_default!($default),)* $($($ignored: $ignored_default,)*)? }
             }
         }
 
@@ -215,6 +225,17 @@ macro_rules! options {
                     self
                 }
             )*
+
+            $($(
+                #[doc(hidden)]
+                #[deprecated(note = "this option has no effect")]
+                #[allow(deprecated)]
+                #[must_use]
+                pub fn $ignored(mut self, $ignored: $ignored_type) -> Self {
+                    self.$ignored = $ignored;
+                    self
+                }
+            )*)?
 
             /// Checks each option against its range, and then the options against each other. Every constructor that takes these options
             /// calls it.

@@ -2,12 +2,13 @@
 //!
 //! Engines decide what to write. That the summary and the storage get the same changes, and what the end of a write proves, is common to all.
 
+use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use crate::mutation::mutated;
 use crate::{
-    Effects, Entry, Generation, Index, Laws, LogSummary, Membership, Op, Run, SmallQueue, SnapshotMark, Time,
-    Timing, UnhashedTime, WriteSeq,
+    Effects, Entry, Generation, Index, Laws, LogSummary, Membership, Op, Run, SnapshotMark, Time, Timing,
+    UnhashedTime, WriteSeq,
 };
 
 /// A log as its engine knows it. Every change is passed to the storage in the same call, so the two differ only by what is being written.
@@ -16,7 +17,7 @@ pub struct TrackedLog {
     summary: LogSummary,
     durable: Index,
     /// Writes that are not durable, oldest first.
-    pending: SmallQueue<Pending>,
+    pending: VecDeque<Pending>,
     /// Something was written since [`is_watermark_due`](Self::is_watermark_due) was last called.
     wrote: bool,
 }
@@ -40,7 +41,7 @@ impl TrackedLog {
         summary.hard_state = None; // the engine keeps it decoded
         summary.watermark = summary.watermark.min(commit);
         let durable = summary.last();
-        Self { summary, durable, pending: SmallQueue::new(), wrote: false }
+        Self { summary, durable, pending: VecDeque::new(), wrote: false }
     }
 
     /// The last entry, or the last compacted one if none follows it.
@@ -129,7 +130,7 @@ impl TrackedLog {
         if mutated("raft/replaced-write-counts") {
             return;
         }
-        for pending in self.pending.items_mut() {
+        for pending in &mut self.pending {
             pending.last = pending.last.min(from.prev());
         }
     }
@@ -195,7 +196,7 @@ impl TrackedLog {
     pub fn check(&self, laws: &mut Laws) {
         laws.hold(self.durable <= self.last(), "only what is in the log is durable");
         let mut newest = None;
-        for pending in self.pending.items() {
+        for pending in &self.pending {
             laws.hold(newest < Some(pending.seq), "writes become durable in order");
             laws.hold(pending.last <= self.last(), "a write covers no more than the log");
             newest = Some(pending.seq);

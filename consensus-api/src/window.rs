@@ -1,11 +1,13 @@
 //! [`Window`]: flow control. The frames that a leader has sent to one member without an acknowledgement, and how much more it may send.
 
-use crate::{FlowLimits, Index, SmallQueue, StartError};
+use std::collections::VecDeque;
+
+use crate::{FlowLimits, Index, StartError};
 
 /// The frames of entries on their way to a member, oldest first.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct Window {
-    frames: SmallQueue<InFlight>,
+    frames: VecDeque<InFlight>,
     bytes: usize,
 }
 
@@ -32,7 +34,7 @@ impl Window {
 
     /// The frames on their way, oldest first.
     pub fn frames(&self) -> impl Iterator<Item = &InFlight> {
-        self.frames.items()
+        self.frames.iter()
     }
 
     /// Whether nothing more may be sent. The last frame may exceed the limit in bytes: otherwise a large entry would never be sent.
@@ -85,7 +87,7 @@ impl Window {
     /// Panics unless this window keeps to `limits`. Returns how many invariants were checked.
     pub fn check(&self, limits: &FlowLimits) -> u64 {
         assert!(self.frames.len() <= limits.inflight_frames_max, "frames on their way keep to the limit");
-        let bytes: usize = self.frames.items().map(|frame| frame.bytes).sum();
+        let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
         assert!(bytes == self.bytes, "every byte on its way is counted once");
         let newest = self.frames.back().map_or(0, |frame| frame.bytes);
         assert!(

@@ -33,7 +33,7 @@
 //! * **Durable before sent.** A message that asserts durability is held until its write is durable, and dropped if what it asserts was
 //!   replaced meanwhile. A leader's replication does not wait for its own disk.
 //! * **Applied after durable.** An entry is applied once it is committed and durable on this very node; unless
-//!   [`Options::apply_ahead_bytes_max`] lets the state machine run ahead of a slow disk. No snapshot ever does.
+//!   [`NodeConfig::apply_ahead_bytes_max`] lets the state machine run ahead of a slow disk. No snapshot ever does.
 //! * **Every request is answered.** A proposal that certainly did not take effect is retried, in its old order, until its deadline. One
 //!   whose fate is unknown never is, and ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
 //! * **Once in a session.** A command in a client's session is carried out once, and every retry gets the same bytes as its answer. The
@@ -42,7 +42,7 @@
 //! * **A disk for each member.** A cluster is bootstrapped once all initial members know each other's disks. A member's message counts only
 //!   if it comes from the disk that the membership records for it.
 //! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
-//! * **Bounded.** Requests, entries in memory and entries being applied each have a budget in bytes; see [`Options`].
+//! * **Bounded.** Requests, entries in memory and entries being applied each have a budget in bytes; see [`NodeConfig`].
 
 mod applier;
 mod backup;
@@ -64,7 +64,6 @@ mod panics;
 mod read_level;
 mod replica;
 mod reply;
-mod small_map;
 mod snapshot_header;
 mod start;
 mod status;
@@ -84,15 +83,19 @@ pub use memory_log::{MemoryLog, MemoryReader};
 pub use memory_logs::MemoryLogs;
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
-pub use options::{ApplyOn, CompactionPolicy, NodeConfig, Options, SnapshotSource};
+#[allow(deprecated, reason = "released names")]
+pub use options::compat::{CompactionPolicy, Options};
+pub use options::{ApplyOn, NodeConfig, SnapshotSource};
 #[doc(hidden)]
 pub use origin::hard_state::outline_of_engine;
 pub use read_level::ReadLevel;
+#[allow(deprecated, reason = "a released name")]
+pub use replica::compat::Start;
 #[doc(hidden)]
 pub use replica::log::write_pipeline::WritePipeline;
 pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
-    Start, Tickets,
+    ReplicaSetup, Tickets,
 };
 #[doc(hidden)]
 pub use reply::UNIQUE_SESSION;

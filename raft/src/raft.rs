@@ -3,7 +3,6 @@
 use std::hash::{Hash, Hasher};
 
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch_room;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
     Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op, PeerProgress,
@@ -191,13 +190,6 @@ impl Engine for Raft {
         if let State::Leader(leading) = &self.state {
             let members = leading.peers.iter().filter(|peer| peer.leaving.is_none());
             out.extend(members.map(Peer::report));
-        }
-    }
-
-    #[inline]
-    fn prefetch_parts(&self) {
-        if let State::Leader(leading) = &self.state {
-            prefetch_room(&leading.peers, 2);
         }
     }
 

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::prefetch::prefetch_room;
 use consensus_api::{Index, Op, record};
 
 use crate::parts::Part;
@@ -100,13 +99,6 @@ impl Extents {
             }
             Part::Other(op) => self.replay(op),
             Part::Log(_) => {}
-        }
-    }
-
-    /// Asks the processor for the place of the next extent.
-    pub(crate) fn prefetch_end(&self) {
-        if let Some(newest) = self.by_first.back() {
-            prefetch_room(std::slice::from_ref(newest), 2);
         }
     }
 

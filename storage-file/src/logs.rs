@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch;
 use consensus_api::{GroupId, LogSummary, Op};
 
 use crate::batch::Section;
@@ -66,16 +65,6 @@ impl Logs {
         let mut others: Vec<_> = others.collect();
         others.sort_unstable_by_key(|(id, _)| id.group);
         [(LogId::FIRST, &self.first)].into_iter().chain(others)
-    }
-
-    /// Asks the processor for the logs that these parts name, so that their cache misses overlap. Returns those logs.
-    pub(crate) fn prefetch(&self, parts: &[Part]) -> Vec<&Log> {
-        let named = |part: &Part| {
-            if let Part::Log(LogOp::Select(id)) = part { self.of_group(id.group) } else { None }
-        };
-        let logs: Vec<_> = parts.iter().filter_map(named).collect();
-        logs.iter().copied().for_each(prefetch);
-        logs
     }
 
     /// Applies the parts of a batch to the summaries, and creates and removes logs.

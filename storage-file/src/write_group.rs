@@ -101,11 +101,6 @@ impl WriteGroup {
         &self.parts[batch.first_part..batch.end_of_parts]
     }
 
-    /// The changes in all batches.
-    pub(crate) fn all_parts(&self) -> &[Part] {
-        &self.parts
-    }
-
     pub(crate) const fn written(&self) -> usize {
         self.written
     }

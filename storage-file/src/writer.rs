@@ -134,7 +134,6 @@ impl Writer {
 
     /// Assigns positions to the batches of the group, as far as there is space.
     fn stage_group(&mut self) -> Result<(), StorageError> {
-        self.shared.logs().prefetch(self.group.all_parts());
         while let Some(batch) = self.group.batches().get(self.staged).copied() {
             if !batch.is_empty() && !self.stage(self.staged, &batch)? {
                 break;
@@ -150,7 +149,6 @@ impl Writer {
     /// Makes the written batches visible to readers.
     fn index(&mut self, written: Range<usize>) {
         let (mut logs, mut has_freed) = (self.shared.logs(), false);
-        logs.prefetch(self.group.all_parts()).iter().for_each(|log| log.extents.prefetch_end());
         let batches = self.group.batches()[written].iter().filter(|batch| !batch.is_empty());
         for (batch, (body_at, segment)) in batches.zip(self.placed.drain(..)) {
             let parts = self.group.parts(batch);

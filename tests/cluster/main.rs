@@ -147,16 +147,13 @@ tests::on_every_engine! { tests::mount:
         a_supervised_task_that_panics_ends_its_node_with_the_cause,
     }
     placement {
-        a_quick_state_machine_runs_on_the_task_until_a_command_is_slow,
+        nonblocking_machine_slow_batch_moves_to_thread_permanently,
         a_state_machine_stays_on_its_thread_if_that_is_set,
-        a_state_machine_is_on_a_thread_while_it_says_that_it_may_block,
-        from_a_thread_the_clients_of_an_entry_are_answered_together,
+        nonblocking_machine_may_block_moves_to_thread_permanently,
         a_snapshot_takes_no_command_along_to_its_thread,
     }
     submission {
-        entries_are_sent_before_the_thread_of_the_log_is_woken needs Leader,
         writes_of_several_turns_share_an_entry,
-        quick_reads_take_fewer_frames_unless_thrift_is_turned_off needs Leader,
     }
     status {
         the_last_change_shows_at_once,

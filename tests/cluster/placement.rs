@@ -4,14 +4,9 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesOrdered;
 use quorate::{ApplyContext, ApplyOn, Engine, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
-use tokio::time::timeout;
-
-use crate::endings::PATIENCE;
 
 /// Counts its commands. Each says for how many milliseconds it takes.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -42,38 +37,34 @@ fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
     lone_node("sleeper", sleeper).engine::<E>().config(config).start().unwrap()
 }
 
-/// Applies quick commands until one runs on this thread, which is the runtime's only one. Returns their number.
-async fn comes_here(node: &Node<Sleeper>) -> u64 {
-    let here = format!("{:?}", thread::current().id());
-    timeout(PATIENCE, async {
-        loop {
-            match node.propose(0).await.unwrap() {
-                (count, thread) if thread == here => return count,
-                _ => {}
-            }
-        }
-    })
-    .await
-    .expect("a quick state machine comes to the node's task")
+/// Returns options with this heartbeat. A batch on the node's task may take half of it.
+fn with_heartbeat(heartbeat: Duration) -> NodeConfig {
+    let config = NodeConfig::default().heartbeat(heartbeat).request_timeout(heartbeat * 100);
+    config.election_timeout_min(heartbeat * 2).election_timeout_max(heartbeat * 2)
 }
 
-pub(crate) async fn a_quick_state_machine_runs_on_the_task_until_a_command_is_slow<E: Engine>() {
-    let node = start::<E>(Sleeper(0), NodeConfig::default());
-    let here = format!("{:?}", thread::current().id());
-    let (_, first) = node.propose(0).await.unwrap();
-    assert_ne!(first, here, "it has yet to prove quick");
-    let mut count = comes_here(&node).await;
-    for _ in 0..3 {
-        let slow = node.propose(10).await.unwrap();
-        let next = node.propose(10).await.unwrap();
-        assert_eq!((slow.0, next.0), (count + 1, count + 2));
-        assert_ne!(next.1, here, "only one slow command keeps the runtime waiting");
-        // Also a snapshot and reads find the state in order, wherever it is.
-        node.take_snapshot().await.unwrap();
-        assert_eq!(node.read(|sleeper| sleeper.0).await, Ok(count + 2));
-        count = comes_here(&node).await;
-        node.take_snapshot().await.unwrap();
-        assert_eq!(node.read(|sleeper| sleeper.0).await, Ok(count));
+/// Applies a command that takes `ms`. Returns whether it ran on this thread, which is the runtime's only thread.
+async fn runs_inline(node: &Node<Sleeper>, ms: u64) -> bool {
+    node.propose(ms).await.unwrap().1 == format!("{:?}", thread::current().id())
+}
+
+pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread_permanently<E: Engine>() {
+    let node = start::<E>(Sleeper(0), with_heartbeat(Duration::from_secs(2)));
+    assert!(runs_inline(&node, 0).await, "the first command runs on the node's task");
+    assert!(runs_inline(&node, 10).await, "a short batch changes nothing");
+    assert!(runs_inline(&node, 1100).await);
+    for _ in 0..1000 {
+        assert!(!runs_inline(&node, 0).await);
+    }
+    node.take_snapshot().await.unwrap();
+    assert_eq!(node.read(|sleeper| sleeper.0).await, Ok(1003));
+}
+
+pub(crate) async fn nonblocking_machine_may_block_moves_to_thread_permanently<E: Engine>() {
+    let node = start::<E>(Sleeper(BLOCKING.start - 1), with_heartbeat(Duration::from_secs(2)));
+    assert!(runs_inline(&node, 0).await);
+    for _ in BLOCKING.start..BLOCKING.end + 1000 {
+        assert!(!runs_inline(&node, 0).await);
     }
 }
 
@@ -83,33 +74,6 @@ pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine
     assert_ne!(first, format!("{:?}", thread::current().id()));
     for count in 2..3000 {
         assert_eq!(node.propose(0).await, Ok((count, first.clone())));
-    }
-}
-
-pub(crate) async fn a_state_machine_is_on_a_thread_while_it_says_that_it_may_block<E: Engine>() {
-    let node = start::<E>(Sleeper(BLOCKING.start - 1), NodeConfig::default());
-    let here = format!("{:?}", thread::current().id());
-    for _ in BLOCKING {
-        assert_ne!(node.propose(0).await.unwrap().1, here);
-    }
-    comes_here(&node).await;
-}
-
-/// Unless the state machine may block, for a later command could wait for an earlier one's client; or unless its commands are slow.
-pub(crate) async fn from_a_thread_the_clients_of_an_entry_are_answered_together<E: Engine>() {
-    for (count, last_ms, are_together) in [(0, 0, true), (BLOCKING.start - 1, 0, false), (0, 5, false)] {
-        let node = start::<E>(Sleeper(count), NodeConfig::default());
-        if last_ms > 0 || !are_together {
-            node.propose(last_ms).await.unwrap();
-        }
-        let mut writes: FuturesOrdered<_> =
-            [0, 0, 0, 0, 1500].map(|ms| node.propose(ms)).into_iter().collect();
-        let first = writes.next().await.unwrap().unwrap();
-        // Tasks that are answered together wake in the same turn.
-        let ready = writes.by_ref().ready_chunks(4).next().await.unwrap();
-        assert_eq!(ready.len() == 4, are_together, "{}", E::NAME);
-        let rest = ready.into_iter().chain(writes.collect::<Vec<_>>().await).map(|write| write.unwrap().0);
-        assert!(rest.eq(first.0 + 1..=first.0 + 4), "each has its own answer");
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     let third = start(3, "3");
     second.0.shutdown().await;
     count_to(&first.1, 5).await;
-    // The witness keeps what it has seen while its replica is packed.
+    // The witness keeps what it has seen while its replica is quiescent.
     wait_while(|| E::CAPABILITIES.leader && first.0.resting(7).is_none()).await;
     third.0.shutdown().await;
 

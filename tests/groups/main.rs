@@ -13,14 +13,12 @@ macro_rules! with_leaders {
     };
 }
 
-#[cfg(any(feature = "raft", feature = "multi-paxos"))]
-mod economy;
 mod files;
 mod incarnations;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;
-mod options;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
-mod pacing;
+mod load;
+mod options;
 mod seeds;
 mod simulator;

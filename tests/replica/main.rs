@@ -18,7 +18,6 @@ mod room;
 mod sessions;
 mod snapshots;
 mod stepped;
-mod surplus;
 mod trio;
 mod wiped;
 
@@ -102,17 +101,6 @@ tests::on_every_engine! { tests::mount:
         a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it,
         a_snapshot_that_cannot_be_taken_is_reported_with_the_cause,
         without_anything_applied_there_is_nothing_to_take_and_too_many_are_refused,
-    }
-    surplus {
-        a_follower_that_no_quorum_needs_gets_quick_writes_in_batches needs Leader,
-        writes_with_pauses_reach_all_followers_at_once needs Leader,
-        if_the_quickest_follower_fails_one_write_waits_and_the_other_follower_takes_over needs Leader,
-        if_its_connection_is_lost_no_write_waits needs Leader,
-        a_follower_with_clients_gets_each_entry_at_once needs Leader,
-        a_change_of_members_ends_the_wait needs Leader,
-        a_batch_leaves_before_a_small_cache_drops_its_entries needs Leader,
-        thrift_that_always_fails_is_tried_less_and_less needs Leader,
-        quick_reads_ask_one_follower_and_the_other_if_that_fails needs Leader,
     }
     wiped {
         a_wiped_disk_cannot_vote_and_reports_it,

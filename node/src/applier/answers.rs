@@ -2,7 +2,7 @@
 
 use consensus_api::Index;
 
-use crate::handle::ticket::{ProposalTicket, Waiter};
+use crate::handle::ticket::ProposalTicket;
 use crate::replica::Tickets;
 use crate::reply::Reply;
 
@@ -17,12 +17,6 @@ pub(crate) struct Answers<A> {
 impl<A> Answers<A> {
     pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket<A>>) -> Self {
         Self { index, tickets, unfinished: None }
-    }
-
-    /// Whether replies that wait here take no more memory than they would in their clients' channels. A session's client keeps only
-    /// what fits its budget, so it must see each reply before the state machine makes the next.
-    pub(crate) fn can_wait(&mut self) -> bool {
-        !self.tickets.as_mut_slice().iter().any(|ticket| matches!(ticket.waiter, Waiter::Session(_)))
     }
 
     /// Hands over the reply to the next command.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::{mem, thread};
 
 use consensus_api::{
-    Entry, Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
+    Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
 use tokio::runtime::Handle;
@@ -22,9 +22,6 @@ use crate::handle::share::Share;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::panics::caught;
 use crate::replica::ApplyWork;
-
-/// From so many clients of one entry on, a state machine that is away from the node's task answers them together.
-const ANSWERED_TOGETHER_MIN: usize = 4;
 
 /// A piece of work that changes the state.
 pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
@@ -73,44 +70,26 @@ pub(crate) struct Worker<S: StateMachine> {
     failed: bool,
 }
 
-/// A worker with nothing to do, and no way to report.
-pub(crate) struct PackedWorker<S> {
-    applier: Applier<S>,
-    snapshots: Arc<dyn SnapshotStorage>,
-    runtime: Handle,
-    placement: Placement,
-    proofreads: bool,
+/// The parts of a [`Worker`] that the builder provides.
+pub(crate) struct WorkerSetup<S> {
+    pub(crate) applier: Applier<S>,
+    pub(crate) snapshots: Arc<dyn SnapshotStorage>,
+    pub(crate) runtime: Handle,
+    pub(crate) placement: Placement,
+    pub(crate) proofreads: bool,
 }
 
-impl<S: StateMachine> PackedWorker<S> {
+impl<S: StateMachine> Worker<S> {
+    /// Returns a worker, and the sender that its owner holds for as long as it needs the worker.
     pub(crate) fn new(
-        applier: Applier<S>,
-        snapshots: Arc<dyn SnapshotStorage>,
-        runtime: Handle,
-        (placement, proofreads): (Placement, bool),
-    ) -> Self {
-        Self { applier, snapshots, runtime, placement, proofreads }
-    }
-
-    /// That of the snapshot that was restored at the start, if any.
-    pub(crate) fn log_time(&self) -> LogTime {
-        self.applier.log_time()
-    }
-
-    pub(crate) fn snapshots(&self) -> &Arc<dyn SnapshotStorage> {
-        &self.snapshots
-    }
-
-    /// A worker, and what its owner holds as long as it needs the worker.
-    pub(crate) fn unpack(
-        self,
+        setup: WorkerSetup<S>,
         feedback: UnboundedSender<Feedback>,
         writers: Option<Arc<Pool>>,
-    ) -> (Worker<S>, watch::Sender<()>) {
-        let Self { applier, snapshots, runtime, placement, proofreads } = self;
+    ) -> (Self, watch::Sender<()>) {
+        let WorkerSetup { applier, snapshots, runtime, placement, proofreads } = setup;
         let (hold, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
-        let worker = Worker {
+        let worker = Self {
             applier,
             snapshots,
             feedback,
@@ -125,13 +104,12 @@ impl<S: StateMachine> PackedWorker<S> {
         };
         (worker, hold)
     }
-}
 
-impl<S: StateMachine> Worker<S> {
-    /// Once all its work is done and reported.
-    pub(crate) fn pack(self) -> PackedWorker<S> {
-        let Self { applier, snapshots, runtime, placement, proofreads, .. } = self;
-        PackedWorker { applier, snapshots, runtime, placement, proofreads }
+    /// Runs `batch` on the node's task, and reports its duration to the [`Placement`].
+    pub(crate) fn timed(&mut self, batch: impl FnOnce(&mut Self)) {
+        let started = self.placement.start_batch();
+        batch(self);
+        self.placement.end_batch(started);
     }
 
     /// Does the given work, and adds its feedback.
@@ -151,17 +129,8 @@ impl<S: StateMachine> Worker<S> {
         if self.failed {
             return;
         }
-        let (mut began, mut commands) = (self.placement.begin(), 0);
-        let applied = works.try_for_each(|work| {
-            match &work {
-                ApplyWork::Entry { entry, .. } => commands += entry.count as usize,
-                // Snapshots always have a thread, so their time says nothing about commands.
-                ApplyWork::Restore(_) | ApplyWork::Snapshot => began = None,
-                ApplyWork::Bootstrapped(_) => {}
-            }
-            self.apply(work)
-        });
-        self.placement.end(began, commands, || self.applier.machine().may_block());
+        let applied = works.try_for_each(|work| self.apply(work));
+        self.placement.check_may_block(self.applier.machine());
         match applied {
             Ok(()) => {
                 let digest = self.applier.take_digest();
@@ -170,7 +139,7 @@ impl<S: StateMachine> Worker<S> {
                 if version != mem::replace(&mut self.version, version) {
                     feedback.push(Feedback::Version(version));
                 }
-                // Last: with this the replica may be idle, and a host may drop the channel of reports.
+                // Last, because the replica may count as idle after this report.
                 feedback.push(self.progress());
             }
             Err(failure) => {
@@ -190,12 +159,8 @@ impl<S: StateMachine> Worker<S> {
         if self.failed {
             return;
         }
-        let (began, mut count) = (self.placement.begin(), 0);
-        for read in reads {
-            read.finish(Ok(self.applier.machine()));
-            count += 1;
-        }
-        self.placement.end(began, count, || self.applier.machine().may_block());
+        reads.for_each(|read| read.finish(Ok(self.applier.machine())));
+        self.placement.check_may_block(self.applier.machine());
     }
 
     fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
@@ -210,20 +175,8 @@ impl<S: StateMachine> Worker<S> {
                 if tickets.as_mut_slice().is_empty() {
                     return self.applier.apply(&entry, drop);
                 }
-                let are_many = tickets.as_mut_slice().len() >= ANSWERED_TOGETHER_MIN;
                 let mut answers = Answers::new(entry.index, tickets);
-                if are_many
-                    && self.placement.is_away_and_quick(entry.count)
-                    && !self.applier.machine().may_block()
-                    && answers.can_wait()
-                {
-                    return self.apply_then_answer(&entry, answers);
-                }
-                self.applier.apply(&entry, |reply| {
-                    let began = self.placement.begin_answer();
-                    answers.give(reply);
-                    self.placement.end_answer(began);
-                })
+                self.applier.apply(&entry, |reply| answers.give(reply))
             }
             ApplyWork::Bootstrapped(members) => {
                 self.applier.bootstrapped(members);
@@ -239,19 +192,6 @@ impl<S: StateMachine> Worker<S> {
                 Ok(())
             }
         }
-    }
-
-    /// Applies a whole entry, and lets a task answer its clients. Each answer from this thread would wake the runtime with a system
-    /// call, and a server would send it in a packet of its own.
-    fn apply_then_answer(&mut self, entry: &Entry, mut answers: Answers<S::Response>) -> Result<(), Failure> {
-        let mut replies = Vec::with_capacity(entry.count as usize);
-        let applied = self.applier.apply(entry, |reply| replies.push(reply));
-        let began = self.placement.begin_answer();
-        // The answer to a client that is gone is dropped there, and may panic.
-        let give = move |reply| drop(caught(|| answers.give(reply)));
-        self.runtime.spawn(async move { replies.into_iter().for_each(give) });
-        self.placement.end_answer(began);
-        applied
     }
 
     /// Takes a snapshot here, and writes it on another thread.

@@ -3,7 +3,6 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
-use consensus_api::prefetch::prefetch;
 use consensus_api::{Failure, NodeId, SnapshotStorage, StateMachine};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -11,13 +10,15 @@ use tokio::sync::watch;
 use tracing::Span;
 
 use crate::applier::block_on::{beside, block_on};
-use crate::applier::placement::COMMANDS_MAX;
 use crate::applier::pool::Pools;
-use crate::applier::worker::{ApplyWorkOf, Feedback, PackedWorker, Work, Worker};
+use crate::applier::worker::{ApplyWorkOf, Feedback, Work, Worker, WorkerSetup};
 use crate::handle::ticket::ReadTicket;
 use crate::options::ApplyOn;
 use crate::panics::caught;
 use crate::replica::ApplyWork;
+
+/// A batch with more commands runs on a thread whatever the placement, because it would delay heartbeats even if each command is fast.
+const COMMANDS_MAX: u32 = 5000;
 
 pub(crate) struct WorkerPort<S: StateMachine> {
     executor: Executor<S>,
@@ -56,11 +57,11 @@ struct Returned<S: StateMachine> {
 
 impl<S: StateMachine> WorkerPort<S> {
     /// A port whose worker is on the node's task, and the reports that it makes from elsewhere.
-    pub(crate) fn new(worker: PackedWorker<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
-        let ((feedback, reports), snapshots) = (unbounded(), worker.snapshots().clone());
+    pub(crate) fn new(setup: WorkerSetup<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
+        let ((feedback, reports), snapshots) = (unbounded(), setup.snapshots.clone());
         let writers =
             if let Threads::Shared(pools) = &threads { Some(pools.snapshots.clone()) } else { None };
-        let (worker, owner) = worker.unpack(feedback, writers);
+        let (worker, owner) = Worker::new(setup, feedback, writers);
         (Self { executor: Executor::Inline(Box::new(worker)), threads, snapshots, owner }, reports)
     }
 
@@ -83,22 +84,11 @@ impl<S: StateMachine> WorkerPort<S> {
         matches!(self.executor, Executor::Inline(_))
     }
 
-    pub(crate) fn prefetch_parts(&self) {
-        if let Executor::Inline(worker) = &self.executor {
-            prefetch(&**worker);
-        }
-    }
-
-    /// `None` unless it [is idle](Self::is_idle).
-    pub(crate) fn pack(self) -> Option<PackedWorker<S>> {
-        if let Executor::Inline(worker) = self.executor { Some(worker.pack()) } else { None }
-    }
-
     /// Hands over work, and empties `works`. A worker on this task adds its feedback at once. Returns `false` if the worker is gone.
     pub(crate) fn apply(&mut self, works: &mut Vec<ApplyWorkOf<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline && !takes_long(works) => {
-                worker.apply_all(works.drain(..), feedback);
+                worker.timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
             // A snapshot goes to a thread alone: from there each answer to a command before it would wake the runtime.
@@ -114,7 +104,7 @@ impl<S: StateMachine> WorkerPort<S> {
     pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
-                worker.read_all(reads.drain(..));
+                worker.timed(|worker| worker.read_all(reads.drain(..)));
                 true
             }
             _ => self.hand_over(Work::Read(mem::take(reads)), feedback),
@@ -170,7 +160,7 @@ impl<S: StateMachine> WorkerPort<S> {
             self.executor = Executor::Inline(worker);
         }
         match &mut self.executor {
-            Executor::Inline(worker) => worker.carry_out(work, feedback),
+            Executor::Inline(worker) => worker.timed(|worker| worker.carry_out(work, feedback)),
             Executor::Thread { work: works, .. } => return works.send(work).is_ok(),
             Executor::Pool { waiting, .. } => waiting.push(work),
             Executor::Gone => return false,

@@ -12,30 +12,18 @@ use crate::driver::{Driver, Exit};
 use crate::groups::tenancy::Tenancy;
 use crate::handle::request::Request;
 use crate::panics::{caught, message};
-use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// Runs the node until it stops. The driver is boxed, so that the task is small while the replica rests.
+    /// Runs the node until it stops.
     pub(crate) async fn run(mut self: Box<Self>) {
         let cause = loop {
             // Panics are caught around a whole poll: around each message that would cost too much.
             match AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
-                Ok(Exit::Idle) => {}
+                Ok(Exit::Quiesced) => self.shrink().await,
                 Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
                 Err(panic) => break self.fail(&*panic),
             }
-            if let Some(orders) = self.chunk_orders.take() {
-                Box::pin(orders.end()).await;
-                continue;
-            }
-            if self.replica.activity() != Activity::Resting {
-                self = self.trim();
-                continue;
-            }
-            let mut packed = self.pack();
-            poll_fn(|cx| packed.poll_needed(cx)).await;
-            self = packed.unpack();
         };
         Box::pin(self.end(cause)).await;
     }

@@ -1,26 +1,11 @@
 //! Carries out the replica's outputs: log, network, state machine, and answers to clients.
 
-use consensus_api::{Engine, LogReader, LogStorage, Role, SendError, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkOrder, Chunks};
 use crate::options::FRAME_OVERHEAD_BYTES;
 use crate::replica::Action;
-
-/// When the log gets its next batch.
-///
-/// A leader's entries have further to go than its own write: to a follower, to that one's disk, and back. The thread of a log, once woken,
-/// may take the processor from the tasks that send them. So a batch that comes with frames waits for one turn of the runtime.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) enum Submission {
-    /// The last batch was durable at once, or this one has waited.
-    #[default]
-    AtOnce,
-    /// The log works beside this task.
-    BehindFrames,
-    /// A batch waits for the next turn.
-    Postponed,
-}
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Carries out the replica's outputs. Returns whether the replica has learned anything meanwhile, from which more may follow.
@@ -37,9 +22,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Gives the log the next batch. Returns whether that is durable already, as it is in memory.
     fn write(&mut self, now: &mut Time) -> bool {
-        if self.postpones() {
-            return false;
-        }
         let Some((seq, batch)) = self.replica.work().write.take() else { return false };
         self.meter.write_began(seq, *now);
         if let Err(error) = self.log.submit(seq, batch) {
@@ -48,36 +30,15 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         if self.replica.is_writing() {
             self.inputs.expect_log();
-            // A leader's own write commits nothing before a follower answers. On a busy host that saves a turn.
-            self.is_log_ignored = self.replica.is_economising()
-                && self.replica.standing().role == Role::Leader
-                && self.replica.engine().membership().voters().len() > 1
-                && !self.replica.frames().is_empty();
-            if !self.is_log_ignored {
-                self.inputs.poll_log(&mut self.log);
-            }
+            self.inputs.poll_log(&mut self.log);
         }
         if self.inputs.durable.is_some() {
             // The write may have taken long: what follows happens now.
             *now = self.clock.now();
         }
         let has_news = self.take_durable(*now);
-        self.replica.note_submission();
-        self.submission =
-            if self.replica.is_writing() { Submission::BehindFrames } else { Submission::AtOnce };
+        self.batcher.is_log_async = self.replica.is_writing();
         has_news
-    }
-
-    /// Whether the next batch waits for the next turn.
-    fn postpones(&mut self) -> bool {
-        // The task of a host sends the frames before it starts the log.
-        if self.submission == Submission::BehindFrames
-            && self.tenancy.is_none()
-            && !self.replica.frames().is_empty()
-        {
-            self.submission = Submission::Postponed;
-        }
-        self.submission == Submission::Postponed && self.replica.stopped().is_none()
     }
 
     /// Gives the state machine its work. Returns whether anything is done already.

@@ -4,22 +4,20 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::prefetch::prefetch;
 use consensus_api::{Arrival, Entry, Error, LogStorage, StateMachine, StorageError, Transport, WriteSeq};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use tokio::sync::mpsc;
 
 use crate::applier::worker::Feedback;
 use crate::driver::readiness::Readiness;
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
-use crate::handle::channel::Receiver;
 use crate::handle::request::Request;
 use crate::handle::share::Issuer;
 use crate::replica::Load;
-use crate::replica::locality::free;
 use crate::status::RUNTIME_GONE;
 
 /// Entries being read from the log, and their purpose.
@@ -46,25 +44,23 @@ pub(crate) struct Inputs<S: StateMachine> {
 
 /// The node's end of what its handles send. When it is dropped, the requests in it are refused.
 pub(crate) struct Intake<S: StateMachine> {
-    from_handles: Receiver<Request<S>>,
+    from_handles: mpsc::UnboundedReceiver<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
 }
 
 impl<S: StateMachine> Intake<S> {
-    pub(crate) const fn new(from_handles: Receiver<Request<S>>, budget: Arc<Budget<Request<S>>>) -> Self {
+    pub(crate) const fn new(
+        from_handles: mpsc::UnboundedReceiver<Request<S>>,
+        budget: Arc<Budget<Request<S>>>,
+    ) -> Self {
         Self { from_handles, budget }
-    }
-
-    /// Ready if there may be a request, or all handles are gone.
-    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.from_handles.poll_ready(cx)
     }
 
     /// Takes no more requests. Returns those that have come.
     fn close(&mut self) -> Vec<Request<S>> {
         let mut late: Vec<_> = self.budget.close().collect();
         self.from_handles.close();
-        while let Some(request) = self.from_handles.try_recv() {
+        while let Ok(request) = self.from_handles.try_recv() {
             self.budget.release(request.bytes());
             late.push(request);
         }
@@ -106,32 +102,19 @@ impl<S: StateMachine> Inputs<S> {
         }
     }
 
-    /// From now on all sources wake this task. On a host the [usual ones](Self::expect_usual) do so directly: a waker of their own would
-    /// cost a cache miss, and polling them costs less.
-    pub(crate) fn wakes(&mut self, task: &Waker, is_hosted: bool) {
+    /// Makes all sources wake `task`.
+    pub(crate) fn wakes(&mut self, task: &Waker) {
         let Sources { handles, transport, worker, loading, chunks, log } = &mut self.readiness;
-        for source in [worker, loading, chunks] {
+        for source in [handles, transport, worker, loading, chunks, log] {
             source.wakes(task);
         }
-        for source in [handles, transport, log] {
-            if is_hosted { *source = Readiness::direct(task) } else { source.wakes(task) }
-        }
     }
 
-    #[inline]
-    pub(crate) fn prefetch_parts(&self, leads: bool) {
-        if leads {
-            self.issuer.prefetch_parts();
-            prefetch(&*self.intake.budget);
-        }
-        self.intake.from_handles.prefetch_parts();
-        self.readiness.worker.prefetch_parts();
-    }
-
-    pub(crate) fn free_buffers(&mut self) {
-        free(&mut self.requests);
-        free(&mut self.arrivals);
-        free(&mut self.feedback);
+    /// Frees the unused capacity of the event buffers.
+    pub(crate) fn shrink(&mut self) {
+        self.requests.shrink_to_fit();
+        self.arrivals.shrink_to_fit();
+        self.feedback.shrink_to_fit();
     }
 
     pub(crate) fn load(&mut self, loading: Loading) {
@@ -145,24 +128,8 @@ impl<S: StateMachine> Inputs<S> {
         self.readiness.chunks.expect();
     }
 
-    /// Whether nothing is being read from the log, and there are handles.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.loading.as_ref().is_none_or(FuturesUnordered::is_empty) && !self.abandoned
-    }
-
-    pub(crate) fn into_intake(self) -> Intake<S> {
-        self.intake
-    }
-
     /// The log was just given something, or waits for room: it is polled even if it has not woken the task.
     pub(crate) const fn expect_log(&mut self) {
-        self.readiness.log.expect();
-    }
-
-    /// Handles, transport and log are polled, whichever has woken the task.
-    pub(crate) const fn expect_usual(&mut self) {
-        self.readiness.handles.expect();
-        self.readiness.transport.expect();
         self.readiness.log.expect();
     }
 

@@ -5,26 +5,26 @@
 //! entry that is applied) belong to the same round. There is no timer on the hot path: what queued during one round is handled in the next.
 
 mod addresses;
+mod batcher;
 mod ending;
-pub(crate) mod execute;
-pub(crate) mod gathering;
+mod execute;
+mod hosted;
 pub(crate) mod inputs;
-mod packed;
 pub(crate) mod readiness;
-mod regrouping;
 mod requests;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
 pub(crate) mod timer;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use consensus_api::{
-    Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Role, Room, StateMachine, Time, Transport,
+    Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
 };
 use futures::channel::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -32,10 +32,8 @@ use tokio::task::yield_now;
 
 use crate::applier::worker::Feedback;
 use crate::applier::worker_port::WorkerPort;
-use crate::driver::execute::Submission;
-use crate::driver::gathering::Gathering;
+use crate::driver::batcher::Batcher;
 use crate::driver::inputs::{Inputs, Intake};
-use crate::driver::regrouping::Regrouping;
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
 use crate::driver::timer::DriverTimer;
@@ -63,11 +61,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     /// The last ticket given out.
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
-    pub(crate) submission: Submission,
-    /// Until the task is woken by something else, it is not woken by the log.
-    pub(crate) is_log_ignored: bool,
-    pub(crate) gathering: Gathering,
-    regrouping: Regrouping,
+    batcher: Batcher,
     /// What the wall clock showed, and until when that will do.
     wall: (LogTime, Time),
     /// The task that its sources wake.
@@ -92,8 +86,8 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Exit {
     Stopped,
-    /// It is to be packed, or trimmed if it does not rest.
-    Idle,
+    /// The group has become quiescent, so the driver can free its buffers.
+    Quiesced,
 }
 
 /// An orderly stop under way.
@@ -109,8 +103,6 @@ const ROUNDS_MAX: usize = 16;
 const ADVANCES_MAX: usize = 4;
 /// Log time counts milliseconds, so the wall clock is not read more often than this.
 const WALL_READ_EVERY: Duration = Duration::from_micros(250);
-/// The timer of a leader on a busy host may ring so much too early.
-const TIMER_SLACK: Duration = Duration::from_millis(25);
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     pub(crate) fn new(
@@ -118,6 +110,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         (worker, feedback): (WorkerPort<S>, UnboundedReceiver<Feedback>),
     ) -> Self {
         let DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy } = parts;
+        let batcher = Batcher::new(replica.options().batch_delay_max);
         Self {
             replica,
             log,
@@ -133,10 +126,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             snapshots: BTreeMap::new(),
             ticket: 0,
             stopping: None,
-            submission: Submission::default(),
-            is_log_ignored: false,
-            gathering: Gathering::default(),
-            regrouping: Regrouping::default(),
+            batcher,
             wall: (LogTime::ZERO, Time::ZERO),
             task: Waker::noop().clone(),
             tenancy,
@@ -144,94 +134,101 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
-        self.begin_turn(cx.waker());
+        self.register(cx.waker());
         let takes_requests = self.takes_requests(cx);
-        if self.submission == Submission::Postponed {
-            self.submission = Submission::AtOnce;
-        }
-        let mut again = true;
+        let mut has_work = true;
         for _ in 0..ROUNDS_MAX {
-            // A log that writes nothing has nothing to report, unless it waits for room.
-            let tells = self.replica.is_writing() && !self.is_log_ignored || self.log.room() != Room::Ample;
-            // Not every engine waits for this node's disk before it sends more. Frames then stay with the transport, which has a budget.
-            let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
-            let came = self.inputs.poll(takes_requests, transport, tells.then_some(&mut self.log));
-            if !came && !again {
-                if self.replica.has_urgent_news() {
-                    self.yield_once(cx);
-                } else if self.end_turn() {
-                    return Poll::Ready(Exit::Idle);
-                }
-                return Poll::Pending;
+            has_work |= self.collect(takes_requests);
+            if !has_work {
+                return self.idle(cx);
             }
-            self.is_log_ignored = false;
             // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
             let (mut now, wall) = self.read_clocks();
-            self.take_notices(now);
-            let commit = self.replica.standing().commit;
-            self.take_in(now, wall);
-            let regroups = self.holds_next_entry(commit);
-            self.review_rest(now);
-            again = self.advance(&mut now, wall);
-            if regroups {
-                self.regrouping.begin(&self.task);
-            }
-            again |= self.review_rest(now);
-            self.replica.defer_commit_notice(self.stopping.is_none());
-            self.stop_if_quiet(now);
-            if let Some(cause) = self.replica.stopped().map(str::to_owned) {
-                self.carry_out(&mut now);
-                self.publisher.publish_end(&self.replica, &cause);
+            self.step(now, wall);
+            has_work = self.execute(&mut now, wall);
+            if self.publish(&mut now).is_break() {
                 return Poll::Ready(Exit::Stopped);
             }
-            // Before the timer is set: an unpublished status is due soon, and there may be no other event before.
-            if self.publisher.publish_if_due(&self.replica, &self.transport, now) {
-                self.meter.show(&self.reading());
-            }
-            self.meter.touch(now);
-            if let Some(orders) = &mut self.chunk_orders {
-                orders.close(now, |to| self.replica.is_sending_snapshot(to));
-            }
-            again |= self.set_timer();
-            if self.submission == Submission::Postponed {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
+            // After publishing, because a status that is not yet published has a deadline.
+            has_work |= self.set_timer();
         }
         self.yield_once(cx);
         Poll::Pending
     }
 
-    /// Returns whether a time set before has come.
-    #[inline]
-    fn set_timer(&mut self) -> bool {
-        let of_host = self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline);
-        let deadline = self.replica.deadline().min(self.publisher.due(&self.replica)).min(of_host);
-        // On a busy host each commit defers the leader's heartbeat, and a turn costs more than setting the timer.
-        if self.replica.is_economising()
-            && self.replica.standing().role == Role::Leader
-            && self.stopping.is_none()
-        {
-            self.timer.postpone(deadline, TIMER_SLACK);
-        }
-        self.timer.poll(deadline)
-    }
-
-    fn begin_turn(&mut self, task: &Waker) {
-        self.prefetch();
+    /// Makes all event sources wake `task`.
+    fn register(&mut self, task: &Waker) {
         if !self.task.will_wake(task) {
             self.task.clone_from(task);
-            self.inputs.wakes(task, self.tenancy.is_some());
+            self.inputs.wakes(task);
             self.timer.wakes(task);
         }
-        if let Some(tenancy) = &mut self.tenancy {
-            tenancy.begin_turn();
-            self.inputs.expect_usual();
-        } else if self.log.room() != Room::Ample {
-            // A log without a thread of its own looks for room when it is polled.
+        // A log without a thread of its own checks for free space when it is polled.
+        if self.log.room() != Room::Ample {
             self.inputs.expect_log();
         }
-        self.is_log_ignored = false;
+    }
+
+    /// Polls all event sources. Returns whether there are new events.
+    fn collect(&mut self, takes_requests: bool) -> bool {
+        // A log has something to report only while it writes or waits for free space.
+        let log = (self.replica.is_writing() || self.log.room() != Room::Ample).then_some(&mut self.log);
+        // Backpressure: not every engine waits for this node's disk before it sends more. Frames stay with the transport, which has a budget.
+        let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
+        self.inputs.poll(takes_requests, transport, log)
+    }
+
+    /// Passes the collected events to the replica.
+    fn step(&mut self, now: Time, wall: LogTime) {
+        self.take_notices(now);
+        self.take_in(now, wall);
+        self.review_rest(now);
+    }
+
+    /// Advances the replica and executes its outputs. Returns whether another round is needed.
+    fn execute(&mut self, now: &mut Time, wall: LogTime) -> bool {
+        // Some outputs complete at once, such as a write to a log in memory. The replica then advances again.
+        let has_work = (0..ADVANCES_MAX).all(|_| {
+            self.replica.advance(*now, wall);
+            self.carry_out(now)
+        });
+        let has_changed_activity = self.review_rest(*now);
+        self.replica.defer_commit_notice(self.stopping.is_none());
+        self.stop_if_quiet(*now);
+        if let Some(orders) = &mut self.chunk_orders {
+            orders.close(*now, |to| self.replica.is_sending_snapshot(to));
+        }
+        has_work || has_changed_activity
+    }
+
+    /// Publishes the status and the metrics. Breaks if the replica has stopped.
+    fn publish(&mut self, now: &mut Time) -> ControlFlow<()> {
+        if let Some(cause) = self.replica.stopped().map(str::to_owned) {
+            self.carry_out(now);
+            self.publisher.publish_end(&self.replica, &cause);
+            return ControlFlow::Break(());
+        }
+        if self.publisher.publish_if_due(&self.replica, &self.transport, *now) {
+            self.meter.show(&self.reading());
+        }
+        self.meter.touch(*now);
+        ControlFlow::Continue(())
+    }
+
+    /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
+    fn set_timer(&mut self) -> bool {
+        let of_host = self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline);
+        self.timer.poll(self.replica.deadline().min(self.publisher.due()).min(of_host))
+    }
+
+    /// Ends a poll in which no work is left.
+    fn idle(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
+        if self.replica.has_news() {
+            self.yield_once(cx);
+        } else if self.has_just_quiesced() {
+            return Poll::Ready(Exit::Quiesced);
+        }
+        Poll::Pending
     }
 
     fn read_clocks(&mut self) -> (Time, LogTime) {
@@ -246,24 +243,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// poll sends it alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) {
         self.replica.defer_commit_notice(false);
-        if self.submission == Submission::BehindFrames {
+        if self.batcher.is_log_async {
             // Beside a write to a disk, it costs little to let the runtime send the answers and look at its sockets first.
             let _pending = pin!(yield_now()).poll(cx);
         } else {
             cx.waker().wake_by_ref();
         }
-    }
-
-    /// Lets the replica advance, carries out its outputs, and reports their immediate consequences, such as a write that is durable
-    /// already. Returns whether more may follow.
-    fn advance(&mut self, now: &mut Time, wall: LogTime) -> bool {
-        for _ in 0..ADVANCES_MAX {
-            self.replica.advance(*now, wall);
-            if !self.carry_out(now) {
-                return false;
-            }
-        }
-        true
     }
 
     fn reading(&self) -> Reading {
@@ -278,7 +263,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Gives the replica the events that have come.
     fn take_in(&mut self, now: Time, wall: LogTime) {
         if self.inputs.abandoned || !self.inputs.requests.is_empty() {
-            self.regrouping.count(self.inputs.requests.len());
             self.take_requests(now);
         }
         let mut has_connection_changed = false;

@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use consensus_api::prefetch::prefetch_start;
-
 /// The waker for one source. Only a source that has used it is polled again, because polling often costs more than what the source brings.
 pub(crate) struct Readiness {
-    /// `None` if the source has the task's own waker, and is [expected](Self::expect) in every turn.
-    flag: Option<Arc<WakeFlag>>,
+    flag: Arc<WakeFlag>,
     /// What the source gets.
     waker: Waker,
     /// True until a poll returns `Pending`; only then has the source our waker.
@@ -36,36 +33,21 @@ impl Wake for WakeFlag {
 impl Default for Readiness {
     /// Wakes no task yet.
     fn default() -> Self {
-        Self::direct(Waker::noop())
+        Self::of(Waker::noop())
     }
 }
 
 impl Readiness {
     fn of(task: &Waker) -> Self {
         let flag = Arc::new(WakeFlag { is_set: AtomicBool::new(false), task: task.clone() });
-        Self { waker: flag.clone().into(), flag: Some(flag), may_have_more: true }
-    }
-
-    /// For a source that is polled in every turn of this task.
-    pub(crate) fn direct(task: &Waker) -> Self {
-        Self { flag: None, waker: task.clone(), may_have_more: true }
-    }
-
-    #[inline]
-    pub(crate) fn prefetch_parts(&self) {
-        self.flag.iter().for_each(|flag| prefetch_start(&flag.is_set));
+        Self { waker: flag.clone().into(), flag, may_have_more: true }
     }
 
     /// From now on it wakes this task. If that is another one than before, the source gets the new waker when it is polled next.
     pub(crate) fn wakes(&mut self, task: &Waker) {
-        if !self.is_of(task) {
+        if !self.flag.task.will_wake(task) {
             *self = Self::of(task);
         }
-    }
-
-    /// Whether it wakes this task already.
-    fn is_of(&self, task: &Waker) -> bool {
-        self.flag.as_ref().is_some_and(|flag| flag.task.will_wake(task))
     }
 
     /// The source has to be polled even if it has not woken the task.
@@ -76,9 +58,9 @@ impl Readiness {
     /// Polls the source, if it may have anything. After a poll without a result the source wakes the task once it has one.
     #[inline]
     pub(crate) fn ask<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-        if let Some(flag) = self.flag.as_ref().filter(|flag| flag.is_set.load(Ordering::Relaxed)) {
+        if self.flag.is_set.load(Ordering::Relaxed) {
             // Before the poll, because the source may wake the task again meanwhile.
-            self.may_have_more |= flag.is_set.swap(false, Ordering::Acquire);
+            self.may_have_more |= self.flag.is_set.swap(false, Ordering::Acquire);
         }
         if !self.may_have_more {
             return Poll::Pending;

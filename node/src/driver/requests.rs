@@ -3,10 +3,9 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Index, LogStorage, Role, Standing, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport};
 use tokio::task::yield_now;
 
-use crate::driver::execute::Submission;
 use crate::driver::{Driver, Stopping};
 use crate::handle::request::Request;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
@@ -16,33 +15,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Whether this turn takes the requests from their channel. Only before a sync is it worth waiting for more.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.regrouping.is_waiting() {
-            let has_ended = self.regrouping.ends(cx.waker());
-            self.replica.await_clients(!has_ended);
-            return has_ended;
-        }
-        let gathers = (self.submission != Submission::AtOnce || self.gathering.is_waiting())
-            && self.gathering.waits(self.inputs.requests_queued(), || self.clock.now());
-        if gathers {
+        let waits = self.batcher.waits(|| self.inputs.requests_queued(), || self.clock.now());
+        if waits {
             // The next turn comes after the runtime has looked at its sockets.
             let _pending = pin!(yield_now()).poll(cx);
         }
-        !gathers
-    }
-
-    /// On a busy host, lets the next entry wait if the events of this round have committed all others. Returns whether it does.
-    #[inline]
-    pub(super) fn holds_next_entry(&mut self, commit_before: Index) -> bool {
-        let Standing { role, commit, last, .. } = self.replica.standing();
-        let holds = self.replica.is_economising()
-            && role == Role::Leader
-            && commit > commit_before
-            && commit == last
-            && self.regrouping.is_due();
-        if holds {
-            self.replica.await_clients(true);
-        }
-        holds
+        !waits
     }
 
     pub(super) fn take_requests(&mut self, now: Time) {
@@ -51,7 +29,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         let mut requests = std::mem::take(&mut self.inputs.requests);
         if let Some(last) = requests.last() {
-            self.gathering.follows_write = !matches!(last, Request::Read { .. });
+            self.batcher.follows_write = !matches!(last, Request::Read { .. });
         }
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;

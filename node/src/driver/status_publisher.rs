@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, Generation, Index, NodeId, PeerConnection, Role, Standing, Time, Transport};
+use tokio::sync::watch;
 
+use crate::cluster_version::Upgrade;
 use crate::handle::shared_status::SharedStatus;
 use crate::replica::Replica;
-use crate::replica::rest::Activity;
 use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 pub(crate) struct StatusPublisher {
@@ -19,15 +20,11 @@ pub(crate) struct StatusPublisher {
     connections: u64,
 }
 
-/// What a resting replica keeps of its publisher.
-pub(crate) struct PackedPublisher {
-    channel: StatusChannel,
-    next: Time,
-    look: Time,
-}
-
 /// The node's end of what its handles read.
-struct StatusChannel(SharedStatus);
+struct StatusChannel {
+    status: watch::Sender<Status>,
+    upgrade: watch::Sender<Upgrade>,
+}
 
 /// The parts of a status that are compared to see whether it has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,37 +63,25 @@ impl Published {
 
 /// The published status lags behind the log by up to this. Changes of role, and agreements of the members, are published at once.
 const SHOWN_EVERY: Duration = Duration::from_millis(5);
-/// The same for a group of a host in a run of quick writes. Each replica has a timer for it, which delays the writes of all groups.
-const SHOWN_EVERY_IN_RUN: Duration = Duration::from_millis(50);
-/// So many entries from one status to the next make a run.
-const RUN_ENTRIES_MIN: u64 = 3;
-/// The same on a busy host, whose groups may each have only a few writes in this time.
-const SHOWN_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 /// What changes without an entry, such as the progress of peers and why they are unreachable, is looked at again at the first event after
 /// so long. A leader's own heartbeats are such events; no task is woken for it.
 const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
-    pub(crate) fn new(status: SharedStatus) -> Self {
-        let (channel, next, look) = (StatusChannel(status), Time::ZERO, Time::ZERO);
-        Self { channel, shown: None, next, stale: false, look, connections: 0 }
+    /// Returns a publisher, and the receivers for the node's handles.
+    pub(crate) fn new(status: Status, upgrade: Upgrade) -> (Self, SharedStatus) {
+        let channel =
+            StatusChannel { status: watch::Sender::new(status), upgrade: watch::Sender::new(upgrade) };
+        let shared = SharedStatus::new(channel.status.subscribe(), channel.upgrade.subscribe());
+        (
+            Self { channel, shown: None, next: Time::ZERO, stale: false, look: Time::ZERO, connections: 0 },
+            shared,
+        )
     }
 
-    /// Only while it [is up to date](Self::is_up_to_date).
-    pub(crate) fn pack(self) -> PackedPublisher {
-        let Self { channel, next, look, .. } = self;
-        channel.0.shrink();
-        PackedPublisher { channel, next, look }
-    }
-
-    /// When there is something to publish. On a busy host it waits for the replica's next round, which heartbeats see to.
-    pub(crate) fn due<E: Engine, P, R>(&self, replica: &Replica<E, P, R>) -> Time {
-        let has_rounds = replica.is_economising() && replica.activity() != Activity::Resting;
-        if self.stale && !has_rounds { self.next } else { Time::MAX }
-    }
-
-    pub(crate) const fn is_up_to_date(&self) -> bool {
-        !self.stale
+    /// Returns the time at which a pending change must be published.
+    pub(crate) const fn due(&self) -> Time {
+        if self.stale { self.next } else { Time::MAX }
     }
 
     /// The transport has reported something about a connection.
@@ -126,7 +111,7 @@ impl StatusPublisher {
         } else if !self.stale && now >= self.look {
             self.look = now + LOOKED_AT_EVERY;
             let status = status_of(replica, transport.peers());
-            self.channel.0.change(|shown| {
+            self.channel.status.send_if_modified(|shown| {
                 let is_news = *shown != status;
                 *shown = status;
                 is_news
@@ -142,16 +127,9 @@ impl StatusPublisher {
         now: Time,
         shown: Published,
     ) {
-        let applied = self.shown.map_or(0, |before| shown.applied.since(before.applied));
-        self.next = if replica.is_economising() {
-            now + SHOWN_EVERY_IF_BUSY
-        } else if replica.is_hosted() && applied >= RUN_ENTRIES_MIN {
-            now + SHOWN_EVERY_IN_RUN
-        } else {
-            now + SHOWN_EVERY
-        };
+        self.next = now + SHOWN_EVERY;
         if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
-            self.channel.0.set_upgrade(replica.upgrade());
+            self.channel.upgrade.send_replace(replica.upgrade());
         }
         self.channel.set(status_of(replica, transport.peers()));
         self.shown = Some(shown);
@@ -171,23 +149,13 @@ impl StatusPublisher {
     }
 }
 
-impl PackedPublisher {
-    pub(crate) fn unpack<E: Engine, P, R>(self, replica: &Replica<E, P, R>) -> StatusPublisher {
-        let (Self { channel, next, look }, shown) = (self, Some(Published::of(replica, 0)));
-        StatusPublisher { channel, shown, next, stale: false, look, connections: 0 }
-    }
-}
-
 impl StatusChannel {
     fn set(&self, status: Status) {
-        self.0.change(|shown| {
-            *shown = status;
-            true
-        });
+        self.status.send_replace(status);
     }
 
     fn end(&self, cause: &str) {
-        let ends = self.0.change(|status| {
+        let ends = self.status.send_if_modified(|status| {
             let ends = status.stopped.is_none();
             if ends {
                 *status = ended(status.clone(), cause);
@@ -195,7 +163,8 @@ impl StatusChannel {
             ends
         });
         if ends {
-            log_end(self.0.read(|status| status.node), cause);
+            let node = self.status.borrow().node;
+            log_end(node, cause);
         }
     }
 }
@@ -204,7 +173,6 @@ impl Drop for StatusChannel {
     /// A task that is dropped had no time to report its end.
     fn drop(&mut self) {
         self.end(RUNTIME_GONE);
-        self.0.close();
     }
 }
 

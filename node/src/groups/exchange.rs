@@ -3,7 +3,7 @@
 //! Locks are taken in the order of the fields, and a mailbox's last.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -41,7 +41,6 @@ pub(crate) struct Settings {
     pub(crate) timing: Timing,
     /// How long a group is idle before it rests. `None` if this host knows no pulses.
     pub(crate) rest_after: Option<Duration>,
-    pub(crate) paces: bool,
     pub(crate) frame_bytes_max: usize,
     pub(crate) cache_bytes_max: usize,
     pub(crate) apply_bytes_max: usize,
@@ -54,10 +53,6 @@ pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
     pub(crate) leading: AtomicUsize,
     pub(crate) resting: AtomicUsize,
-    /// Many groups exchange many frames: see `Replica::economise`.
-    pub(crate) is_busy: AtomicBool,
-    /// The [`Time`] of the last write of a group that writes little: see `replica/pacing.rs`.
-    pub(crate) light_write_at: AtomicU64,
     /// Bytes in all mailboxes.
     pub(crate) mail_bytes: AtomicUsize,
 }
@@ -74,8 +69,6 @@ pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
     /// Something was put into an outbox since the host's task last emptied them.
     pub(crate) has_mail: bool,
-    /// Frames with a body, since that task last asked.
-    pub(crate) frames_sent: u32,
     /// That task, unless it has been woken.
     pub(crate) waker: Option<Waker>,
     settings: Settings,
@@ -95,7 +88,7 @@ pub(crate) struct Peer {
 
 impl Peers {
     pub(crate) const fn new(settings: Settings, random: Prng) -> Self {
-        Self { by_node: BTreeMap::new(), has_mail: false, frames_sent: 0, waker: None, settings, random }
+        Self { by_node: BTreeMap::new(), has_mail: false, waker: None, settings, random }
     }
 
     /// A peer that is about to be sent something. A new one gets its first pulse.

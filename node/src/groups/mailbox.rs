@@ -1,17 +1,13 @@
 //! [`Mailbox`]: what has come for one group, and what its host wants of it.
 
-use std::collections::HashMap;
-use std::iter;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::prefetch::{prefetch, prefetch_task};
-use consensus_api::{Arrival, Generation, GroupId, MessageError, NodeId, SmallQueue, Time};
+use consensus_api::{Arrival, Generation, GroupId, NodeId, Time};
 
-use crate::groups::bundle::{Item, Items};
-use crate::message::peer_message;
 use crate::panics::lock;
 
 /// Bytes of frames in one mailbox, and in all of a host. More are dropped, so a group that takes none stops no other.
@@ -21,8 +17,6 @@ const ALL_BYTES_MAX: usize = 512 << 20;
 const BYTES_MIN: usize = 4 << 10;
 /// A head keeps its whole bundle in memory, which no limit counts. So the heads behind so many are copied.
 const SLICES_MAX: usize = 8;
-/// So many items of a bundle are decoded before the first is delivered.
-const LOOKAHEAD: usize = 32;
 
 /// One table, whereas the nodes of a tree would each lie in another page.
 pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
@@ -34,32 +28,11 @@ pub(crate) fn in_order(mailboxes: &Mailboxes) -> impl Iterator<Item = (GroupId, 
     all.into_iter()
 }
 
-/// The items of a bundle, each frame with the mailbox of its group. It looks ahead, so that the cache misses of many groups overlap.
-pub(crate) fn addressed(
-    mut items: Items,
-    mailboxes: &Mailboxes,
-) -> impl Iterator<Item = (Result<Item, MessageError>, Option<&Mailbox>)> {
-    let chunks = iter::from_fn(move || {
-        let mut chunk: Vec<_> = items.by_ref().take(LOOKAHEAD).map(|item| (item, None)).collect();
-        for (item, mailbox) in &mut chunk {
-            if let Ok(Item::Frame(group, _)) = item {
-                *mailbox = mailboxes.get(group).map(|mailbox| &**mailbox);
-            }
-        }
-        let found = || chunk.iter().filter_map(|(_, mailbox)| *mailbox);
-        found().for_each(prefetch);
-        found().for_each(|mailbox| lock(&mailbox.mail).waker.iter().for_each(prefetch_task));
-        (!chunk.is_empty()).then_some(chunk)
-    });
-    chunks.flatten()
-}
-
 /// What a host wants of a replica, as bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Notices(u8);
 
 impl Notices {
-    pub(crate) const NONE: Self = Self(0);
     /// What its rest depends on has changed.
     pub(crate) const CHECK: Self = Self(1);
     /// A member needs heartbeats.
@@ -81,13 +54,11 @@ pub(crate) struct Mailbox {
 
 #[derive(Default, Debug)]
 struct Mail {
-    arrivals: SmallQueue<Arrival>,
+    arrivals: VecDeque<Arrival>,
     bytes: usize,
     waker: Option<Waker>,
     /// It has been woken since it last found the mailbox empty.
     is_woken: bool,
-    /// So many messages of the engine, without entries, may wait until the replica is woken by something else.
-    unhurried: usize,
     /// The leader that has ceased to list the group, and when it was last vouched for.
     unlisted: Option<(NodeId, Time)>,
     /// The generation in which the replica rests.
@@ -115,17 +86,13 @@ impl Mailbox {
         }
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
         mail.bytes += bytes;
-        let is_of_engine =
-            matches!(&arrival, Arrival::Frame { frame, .. } if peer_message::is_of_engine_alone(frame));
         if let Arrival::Frame { frame, .. } = &mut arrival
             && mail.arrivals.len() >= SLICES_MAX
         {
             frame.head = Bytes::copy_from_slice(&frame.head);
         }
         mail.arrivals.push_back(arrival);
-        if is_of_engine && mail.unhurried > 0 {
-            mail.unhurried -= 1;
-        } else if !std::mem::replace(&mut mail.is_woken, true) {
+        if !std::mem::replace(&mut mail.is_woken, true) {
             mail.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
@@ -141,23 +108,9 @@ impl Mailbox {
         Poll::Ready(arrival)
     }
 
-    /// Whether there are arrivals. If not, the next one wakes this task, and so does a notice.
-    pub(crate) fn has_arrivals(&self, cx: &mut Context<'_>) -> bool {
-        let mut mail = lock(&self.mail);
-        mail.wakes(cx);
-        !mail.arrivals.is_empty()
-    }
-
-    /// Keeps no memory for arrivals to come, and lets none of them wait.
+    /// Frees the unused capacity of the queue.
     pub(crate) fn shrink(&self) {
-        let mut mail = lock(&self.mail);
-        mail.unhurried = 0;
-        mail.arrivals.shrink_to_fit();
-    }
-
-    /// Lets so many of the engine's next messages wait.
-    pub(crate) fn set_unhurried(&self, messages: usize) {
-        lock(&self.mail).unhurried = messages;
+        lock(&self.mail).arrivals.shrink_to_fit();
     }
 
     /// Drops all arrivals, and returns their bytes.
@@ -194,7 +147,7 @@ impl Mailbox {
 
     pub(crate) fn take_notices(&self) -> Notices {
         match self.notices.load(Ordering::Relaxed) {
-            0 => Notices::NONE, // nearly always
+            0 => Notices(0), // nearly always
             _ => Notices(self.notices.swap(0, Ordering::AcqRel)),
         }
     }

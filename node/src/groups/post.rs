@@ -84,7 +84,6 @@ impl Transport for Post {
             return Err(SendError::TooLarge);
         }
         let mut peers = lock(&self.exchange.peers);
-        peers.frames_sent = peers.frames_sent.saturating_add(u32::from(!frame.body.is_empty()));
         let peer = peers.to(to);
         peer.is_used = true;
         peer.outbox.push(self.group, lane, frame)

@@ -11,11 +11,9 @@ mod listings;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
 
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch;
-use consensus_api::{Clock, Engine, Generation, GroupId, Index, Membership, Role, Standing, Time};
+use consensus_api::{Engine, Generation, GroupId, Membership, Role, Time};
 
 use crate::applier::pool::Pools;
 use crate::groups::exchange::Exchange;
@@ -25,11 +23,8 @@ use crate::groups::post::Claim;
 use crate::groups::tenancy::listings::Listed;
 use crate::panics::lock;
 use crate::replica::Replica;
-use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
 use crate::status::SHUT_DOWN;
-
-const MANY_AWAKE: u32 = 128;
 
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Tenancy {
@@ -40,11 +35,8 @@ pub(crate) struct Tenancy {
     listed: Option<Listed>,
     /// When to ask that host to wake the leader.
     wake_at: Time,
-    /// The commit index at the end of the last turn, and when it last grew; never, once the buffers were trimmed.
-    commit: Index,
-    committed_at: Time,
-    /// The mailbox lets messages wait.
-    is_unhurried: bool,
+    /// The replica has become quiescent, and the driver has not freed its buffers yet.
+    has_quiesced: bool,
     /// How many replicas were awake when this one got its part of the budgets.
     shared_by: u32,
     /// This host has listed the group.
@@ -81,9 +73,7 @@ impl Tenancy {
             active_at,
             listed: None,
             wake_at,
-            commit: Index::ZERO,
-            committed_at: Time::MAX,
-            is_unhurried: false,
+            has_quiesced: false,
             shared_by: 0,
             lists: false,
             leads: false,
@@ -94,10 +84,6 @@ impl Tenancy {
 
     fn exchange(&self) -> &Exchange {
         &self.claim.0.exchange
-    }
-
-    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
-        &self.exchange().clock
     }
 
     pub(crate) fn pools(&self) -> &Arc<Pools> {
@@ -147,50 +133,6 @@ impl Tenancy {
         notices.has(Notices::STOP)
     }
 
-    #[inline]
-    pub(crate) fn prefetch_parts(&self) {
-        prefetch(&*self.claim.0.mailbox);
-    }
-
-    /// At the start of a turn: from now on every frame wakes the task.
-    pub(crate) fn begin_turn(&mut self) {
-        if std::mem::take(&mut self.is_unhurried) {
-            self.claim.0.mailbox.set_unhurried(0);
-        }
-    }
-
-    /// At the end of a turn. On a busy host, answers that commit nothing wait for the leader's next turn: the acknowledgements that follow
-    /// those of a quorum, and the answers to a batch of committed entries and its heartbeats.
-    pub(crate) fn end_turn<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>) {
-        let Standing { commit, last, .. } = replica.standing();
-        let has_sent_batch = replica.has_served_surplus();
-        if std::mem::replace(&mut self.commit, commit) != commit {
-            self.committed_at = replica.now();
-        } else if !has_sent_batch {
-            return;
-        }
-        if self.leads && replica.is_economising() && commit == last && replica.needs_no_answer() {
-            self.is_unhurried = true;
-            let followers = replica.engine().membership().voters().len().max(1) - 1;
-            self.claim.0.mailbox.set_unhurried(followers / 2 + if has_sent_batch { followers } else { 0 });
-        }
-    }
-
-    /// Whether no entry is under way, and so many replicas are awake that the buffers of their heartbeats add up.
-    pub(crate) fn is_idle_among_many(&self, standing: &Standing) -> bool {
-        self.shared_by >= MANY_AWAKE && standing.commit == standing.last
-    }
-
-    /// Whether a replica that cannot rest has been idle for long, and still has the buffers of its last work. Says so once.
-    pub(crate) fn is_trim_due(&mut self, now: Time, is_idle: impl FnOnce() -> bool) -> bool {
-        let is_due =
-            now >= self.committed_at + self.exchange().settings.timing.election_timeout_min && is_idle();
-        if is_due {
-            self.committed_at = Time::MAX;
-        }
-        is_due
-    }
-
     /// Lets the replica rest or wake. Called before it advances, so that it gets the ticks that are due, and afterwards.
     pub(crate) fn review<E: Engine, P, R>(
         &mut self,
@@ -207,8 +149,6 @@ impl Tenancy {
             self.hastens = false;
             replica.hasten_election(now, true);
         }
-        replica.economise(self.exchange().counts.is_busy.load(Relaxed));
-        self.pace(replica.pacing(), now);
         let Some(rest_after) = self.exchange().settings.rest_after else { return };
         let rests = if self.leads {
             self.wake_at = Time::MAX;
@@ -239,23 +179,13 @@ impl Tenancy {
         self.set_resting(rests.then_some(standing.generation));
     }
 
-    /// Tells the other groups if this one writes little, and has it paced if it writes much beside such a one.
-    fn pace(&self, pacing: &mut Pacing, now: Time) {
-        let Exchange { settings, counts, .. } = self.exchange();
-        if settings.paces {
-            if let Some(at) = pacing.take_light_write() {
-                counts.light_write_at.store(at.0, Relaxed);
-            }
-            pacing.review(now, Time(counts.light_write_at.load(Relaxed)));
-        }
-    }
-
     fn set_resting(&mut self, generation: Option<Generation>) {
         if self.rests || generation.is_some() {
             self.claim.0.mailbox.set_resting(generation);
         }
         if std::mem::replace(&mut self.rests, generation.is_some()) != self.rests {
             count(&self.exchange().counts.resting, self.rests);
+            self.has_quiesced = self.rests;
         }
     }
 
@@ -276,32 +206,14 @@ impl Tenancy {
         members.quorum_holds(|member| member == settings.node || answers(member))
     }
 
-    /// The replica gives up its buffers, and with them its part of the budgets.
-    pub(crate) fn shrink(&mut self) {
-        self.shared_by = 0;
-        self.claim.0.mailbox.shrink();
+    /// Returns `true` once each time that the replica becomes quiescent.
+    pub(crate) fn take_quiesced(&mut self) -> bool {
+        std::mem::take(&mut self.has_quiesced)
     }
 
-    /// For a replica that is packed, with this engine: ready once the host has something for it, or it may no longer rest.
-    pub(crate) fn poll_needed(&mut self, cx: &mut Context<'_>, engine: &impl Engine) -> Poll<()> {
-        let post = &self.claim.0;
-        if post.mailbox.has_arrivals(cx) {
-            return Poll::Ready(());
-        }
-        let notices = post.mailbox.take_notices();
-        let stays = match notices {
-            Notices::NONE => true,
-            // One dead host keeps no group awake, and wakes no leader.
-            Notices::CHECK => {
-                self.lists && self.is_answered(engine.membership()) && !self.is_listed_elsewhere()
-            }
-            _ => false,
-        };
-        if stays {
-            return Poll::Pending;
-        }
-        post.mailbox.leave(notices);
-        Poll::Ready(())
+    /// Frees the unused capacity of the mailbox.
+    pub(crate) fn shrink(&self) {
+        self.claim.0.mailbox.shrink();
     }
 
     /// The replica has stopped, though it may take a while to end.

@@ -167,34 +167,33 @@ mod tests {
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
     use crate::handle::shared::Shared;
-    use crate::handle::shared_status::SharedStatus;
-    use crate::options::Options;
+    use crate::options::NodeConfig;
     use crate::status::tests::follower;
 
     /// A part of a node panics, and the node drops its requests before it could answer why.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
-        let options = Options::default();
+        let options = NodeConfig::default();
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
-        let (status, snapshots) =
-            (SharedStatus::new(follower(), Upgrade::default()), Weak::<NoSnapshots>::new());
+        let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
+        let snapshots = Weak::<NoSnapshots>::new();
         let shared = Shared::new(
             (&identity(), GroupId::ZERO, std::sync::Arc::default()),
             requests,
             budget,
-            status.clone(),
+            status,
             &options,
             snapshots,
         );
         let mut answer = pin!(ask(Node::new(shared)));
         loop {
             assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");
-            match asked.try_recv() {
+            match asked.try_recv().ok() {
                 Some(Request::Read { read, .. }) => read(Ok(&Idle)),
                 Some(request) => drop(request),
                 None => break,
             }
         }
-        StatusPublisher::new(status).end("the disk panicked");
+        publisher.end("the disk panicked");
         answer.now_or_never().expect("the node has ended").err().expect("no node answered")
     }
 

@@ -13,8 +13,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// them, or none of them is. The answers come in the same order. A node that does not lead forwards them.
     ///
     /// It also costs less than as many calls of [`propose`](Self::propose): one place in the queue, one share of the budget. Together the
-    /// commands may take the larger of [`Options::entry_bytes_max`](crate::Options::entry_bytes_max) and
-    /// [`Options::command_bytes_max`](crate::Options::command_bytes_max), 8 MiB by default; each counts 4 bytes more than its own. For
+    /// commands may take the larger of [`NodeConfig::entry_bytes_max`](crate::NodeConfig::entry_bytes_max) and
+    /// [`NodeConfig::command_bytes_max`](crate::NodeConfig::command_bytes_max), 8 MiB by default; each counts 4 bytes more than its own. For
     /// more, use several batches.
     ///
     /// As with `propose`, the batch is queued by this call, in the order of calls, and dropping the future takes it back only while it

@@ -9,7 +9,8 @@ use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use crate::handle::channel::{self, Receiver, Sender, WeakSender};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+
 use crate::handle::host_budget::{HostBudget, Waiting};
 use crate::panics::lock;
 
@@ -21,7 +22,7 @@ pub(crate) struct Budget<T> {
     /// `SeqCst` at least one sees the other, so no wake-up is lost.
     queued: AtomicUsize,
     /// The channel to the node. A waiting client has a handle, which keeps it open.
-    requests: WeakSender<T>,
+    requests: WeakUnboundedSender<T>,
     /// The budget of the node's host, which every request takes from, too.
     of_host: Option<Arc<HostBudget>>,
     /// This budget, as it queues there, and whether it does.
@@ -42,9 +43,8 @@ impl<T: Send + 'static> Budget<T> {
     pub(crate) fn channel(
         bytes_max: usize,
         of_host: Option<Arc<HostBudget>>,
-    ) -> (Arc<Self>, Sender<T>, Receiver<T>) {
-        let (requests, receiver) =
-            if of_host.is_some() { channel::of_a_queue() } else { channel::of_blocks() };
+    ) -> (Arc<Self>, UnboundedSender<T>, UnboundedReceiver<T>) {
+        let (requests, receiver) = unbounded_channel();
         let budget = Arc::new_cyclic(|me| Self {
             bytes_max,
             taken: AtomicUsize::new(0),
@@ -132,7 +132,11 @@ impl<T: Send + 'static> Budget<T> {
             && self.take_for_first(next.get().0, &mut granted)
         {
             // The node closes this budget before its channel.
-            unsent.extend(self.requests.send(next.remove().1).err());
+            let request = next.remove().1;
+            unsent.extend(match self.requests.upgrade() {
+                Some(requests) => requests.send(request).err().map(|refused| refused.0),
+                None => Some(request),
+            });
         }
         // Only after they are sent, so that no new request overtakes them.
         self.queued.store(queue.waiting.len(), SeqCst);
@@ -182,8 +186,8 @@ mod tests {
 
     use super::*;
 
-    fn handed_in<T>(node: &mut Receiver<T>) -> Vec<T> {
-        std::iter::from_fn(|| node.try_recv()).collect()
+    fn handed_in<T>(node: &mut UnboundedReceiver<T>) -> Vec<T> {
+        std::iter::from_fn(|| node.try_recv().ok()).collect()
     }
 
     #[test]
@@ -268,7 +272,7 @@ mod tests {
         thread::scope(|scope| {
             let client = scope.spawn(client);
             while !client.is_finished() {
-                if let Some(request) = node.try_recv() {
+                if let Ok(request) = node.try_recv() {
                     budget.release(10);
                     request.into_iter().for_each(|answer| answer.send(()).unwrap());
                 }

@@ -4,7 +4,6 @@ mod administration;
 mod backup;
 mod batch;
 pub(crate) mod budget;
-pub(crate) mod channel;
 pub(crate) mod host_budget;
 mod observation;
 pub(crate) mod request;

@@ -13,8 +13,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.status.upgrade(Upgrade::clone)
     }
 
-    /// The node's status a moment ago: role and leader are shown at once, positions within a few milliseconds. On a
-    /// host, positions and members may be 50 ms old in a run of quick writes, and half a second if many groups are busy.
+    /// The node's status a moment ago: role and leader are shown at once, positions within 5 ms.
     pub fn status(&self) -> Status {
         self.shared.status.read(Status::clone)
     }

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::{fmt, mem};
 
-use consensus_api::prefetch::prefetch_start;
-
 /// Bytes of the budget. They return to it when this is dropped, however the request ends.
 pub(crate) struct Share {
     bytes: usize,
@@ -22,11 +20,6 @@ type Release = dyn Fn(usize) + Send + Sync;
 impl Issuer {
     pub(crate) fn new(release: impl Fn(usize) + Send + Sync + 'static) -> Self {
         Self(Arc::new(release))
-    }
-
-    #[inline]
-    pub(crate) fn prefetch_parts(&self) {
-        prefetch_start(&*self.0);
     }
 
     /// The share of a request that has taken so many bytes.

@@ -5,13 +5,13 @@ use std::sync::{Arc, Weak};
 use consensus_api::{
     ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine,
 };
+use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use crate::handle::budget::{Budget, WaitToken};
-use crate::handle::channel::Sender;
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::origin::SharedOrigin;
 use crate::status::{RUNTIME_GONE, Status};
 
@@ -23,7 +23,7 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) engine: EngineName,
     /// Gone once the node has stopped: a handle that is kept does not keep the storage.
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
-    requests: Sender<Request<S>>,
+    requests: UnboundedSender<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) command_bytes_max: usize,
@@ -37,10 +37,10 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 impl<S: StateMachine> Shared<S> {
     pub(crate) fn new(
         (identity, group, origin): (&Identity, GroupId, SharedOrigin),
-        requests: Sender<Request<S>>,
+        requests: UnboundedSender<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
         status: SharedStatus,
-        options: &Options,
+        options: &NodeConfig,
         snapshots: Weak<dyn SnapshotStorage>,
     ) -> Self {
         Self {

@@ -21,7 +21,7 @@ use crate::host::host_state::HostState;
 use crate::host::storage::{AnyStorage, Erased};
 use crate::host::task::Task;
 use crate::host::{Host, Shared};
-use crate::options::{NodeConfig, Options};
+use crate::options::NodeConfig;
 use crate::start::builder::{NoStorage, NoTransport, draw};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
@@ -148,9 +148,9 @@ fn start(
 ) -> Result<Shared, StartError> {
     let Given { cluster, node, clock, config, group_config, simulation_seed } = given;
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-    let (options, frame_bytes_max) = (Options::from(group_config.clone()), transport.frame_bytes_max());
+    let (options, frame_bytes_max) = (&group_config, transport.frame_bytes_max());
     config.check()?;
-    options.check(frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+    options.check_with_transport(frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
     let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
     let mut random = Prng(simulation_seed.map_or_else(draw, Ok)?);
     let mut identity = Identity {
@@ -166,16 +166,15 @@ fn start(
     identity.store = recovered.store;
     transport.attach(&identity)?;
 
-    let timing = options.timing;
+    let timing = options.timing();
     let rests = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
     let rest_after = rests.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
-    let HostConfig { paces, cache_bytes_max, apply_bytes_max, .. } = config;
+    let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
     let is_substitute = recovered.is_substitute;
     let settings = Settings {
         node,
         timing,
         rest_after,
-        paces,
         frame_bytes_max,
         cache_bytes_max,
         apply_bytes_max,

@@ -15,10 +15,6 @@ options! {
         rests: bool = [true] in [any],
         /// For how many heartbeats a group is idle before it rests.
         rest_after_heartbeats: u32 = [10] in [2 ..= 10000],
-        /// Whether a group that writes much is slowed while another writes little, so that the other's writes stay quick. If not, each
-        /// writes all it can, and a small write waits for the large ones with which it shares disk, connections and processors.
-        #[doc(alias = "noisy neighbour", alias = "throttle")]
-        paces: bool = [true] in [any],
         /// Bytes of requests under way in all groups; further ones wait. Each group has its own limit besides.
         request_bytes_max: usize = [256 MiB] in [1 KiB ..= 64 GiB],
         /// Bytes of recent entries in memory. The groups that are awake get equal parts, within their own limits.
@@ -29,4 +25,5 @@ options! {
         /// long as all hang.
         threads: usize = [0] in [0 ..= 1024],
     }
+    ignored { paces: bool = true, }
 }

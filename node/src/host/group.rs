@@ -10,7 +10,7 @@ use crate::groups::mailbox::Mailbox;
 use crate::groups::post::Claim;
 use crate::handle::Node;
 use crate::host::Host;
-use crate::options::{NodeConfig, Options};
+use crate::options::NodeConfig;
 use crate::panics::lock;
 use crate::start::builder::{Builder, check_members};
 use crate::start::choice::Choice;
@@ -90,13 +90,12 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let Self { host, group, members, machine, config, engine_options, joins } = self;
         let (shared, node) = (&host.shared, host.id());
         let exchange = &shared.state.exchange;
-        let options = Options::from(config.clone());
-        if options.timing != exchange.settings.timing {
+        if config.timing() != exchange.settings.timing {
             let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
             return Err(StartError::Options { field: "heartbeat", problem });
         }
         // Before there is a log.
-        options.check(exchange.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+        config.check_with_transport(exchange.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
         if !joins {
             check_members(node, &members)?;
         }

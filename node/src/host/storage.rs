@@ -62,10 +62,6 @@ macro_rules! passed_on {
             self.$field.room()
         }
 
-        fn prefetch_parts(&self) {
-            self.$field.prefetch_parts();
-        }
-
         fn snapshots(&self) -> Box<dyn SnapshotStorage> {
             self.$field.snapshots()
         }

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 use crate::driver::timer::DriverTimer;
 use crate::groups::bundle::{self, Item, Items};
 use crate::groups::link::{Consequence, Signal, Trust};
-use crate::groups::mailbox::{Mailboxes, Notices, addressed, in_order};
+use crate::groups::mailbox::{Mailboxes, Notices, in_order};
 use crate::host::host_state::HostState;
 use crate::panics::{lock, message};
 use crate::status::RUNTIME_GONE;
@@ -27,9 +26,6 @@ const ARRIVALS_MAX: usize = 256;
 /// not queue behind them.
 const WOKEN_MAX: usize = 32;
 const STEP: Duration = Duration::from_millis(1);
-/// A host is busy while so many groups are awake, and they send and get so many frames with entries in a second.
-const BUSY_GROUPS: usize = 8;
-const BUSY_FRAMES_PER_SECOND: u128 = 2_000;
 /// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
 const UNUSED_TIMEOUTS: u32 = 10;
 
@@ -43,8 +39,6 @@ pub(super) struct Task {
     /// The last turn has left the outboxes and the log's queue to fill.
     has_waited: bool,
     has_stopped_all: bool,
-    /// Frames with a body since the last pulse.
-    frames: u32,
     /// Buffers.
     arrivals: Vec<Arrival>,
     consequences: Vec<Consequence>,
@@ -61,7 +55,6 @@ impl Task {
             wake_at: Time::ZERO,
             has_waited: false,
             has_stopped_all: false,
-            frames: 0,
             arrivals: Vec::new(),
             consequences: Vec::new(),
             _running: running,
@@ -112,11 +105,7 @@ impl Task {
             self.stop_all();
         }
         // Groups that were woken together send and write together, if this task lets them run first.
-        let (is_blocked, waits) = if !self.has_waited && exchange.counts.is_busy.load(Ordering::Relaxed) {
-            (false, true)
-        } else {
-            self.flush(!self.has_waited && exchange.counts.awake() > 1)
-        };
+        let (is_blocked, waits) = self.flush(!self.has_waited && exchange.counts.awake() > 1);
         self.has_waited = waits;
         if !waits {
             self.drive_storage(cx);
@@ -197,12 +186,11 @@ impl Task {
         let state = self.state.clone();
         let (exchange, mut answers) = (&state.exchange, self.answers(from));
         answers |= mutated("host/rests-towards-anybody");
-        for (item, mailbox) in addressed(Items::of(bundle), mailboxes) {
+        for item in Items::of(bundle) {
             match item {
                 // Frames for a group that does not run here are lost, which engines are safe under.
-                Ok(Item::Frame(_, frame)) => {
-                    let Some(mailbox) = mailbox else { continue };
-                    self.frames = self.frames.saturating_add(u32::from(!frame.body.is_empty()));
+                Ok(Item::Frame(group, frame)) => {
+                    let Some(mailbox) = mailboxes.get(&group) else { continue };
                     if !answers {
                         mailbox.leave(Notices::WAKE);
                     }
@@ -288,12 +276,6 @@ impl Task {
         let (exchange, timing) = (&state.exchange, state.exchange.settings.timing);
         self.pulse_at = now + timing.heartbeat;
         exchange.pools.machines.relieve();
-        let sent = std::mem::take(&mut lock(&exchange.peers).frames_sent);
-        let frames = u128::from(std::mem::take(&mut self.frames)) + u128::from(sent);
-        // A busy host sends fewer frames for the same work.
-        let weight = if exchange.counts.is_busy.load(Ordering::Relaxed) { 2 } else { 1 };
-        let has_many = weight * frames * 1000 > BUSY_FRAMES_PER_SECOND * timing.heartbeat.as_millis();
-        exchange.counts.is_busy.store(has_many && exchange.counts.awake() >= BUSY_GROUPS, Ordering::Relaxed);
         let mailboxes = lock(&exchange.mailboxes);
         let nodes: Vec<NodeId> = lock(&exchange.peers).by_node.keys().copied().collect();
         for node in nodes {

@@ -112,11 +112,6 @@ pub(crate) enum ForwardRefusal {
     StorageFull = 3,
 }
 
-/// Whether a frame holds a message of the engine, and no entries.
-pub(crate) fn is_of_engine_alone(frame: &Frame) -> bool {
-    frame.head.first() == Some(&1) && frame.body.is_empty()
-}
-
 impl<M: Message> PeerMessage<M> {
     pub(crate) fn lane(&self) -> Lane {
         match self {

@@ -7,7 +7,6 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::replica::apply::Apply;
 use crate::replica::apply::retention::NOWHERE;
-use crate::replica::requests::forwarding::clocks::is_time_tick;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 use crate::status::SNAPSHOT_FAILED;
 
@@ -47,12 +46,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .into_iter()
                     .for_each(|id| self.cluster_id_committed(id));
                 self.version_agreed(version);
-            }
-            if entry.kind.has_commands() && !is_time_tick(&entry) {
-                self.cx.pacing.count(self.cx.now, &entry);
-            }
-            if self.requests.proposals.are_ours(entry.proposal) {
-                self.cx.pacing.applied(self.cx.now, entry.proposal.sequence);
             }
             let tickets = self.requests.proposals.take(entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
@@ -140,9 +133,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// need less.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        if new.is_some() && !self.cx.surplus.is_idle() {
-            self.send_to_surplus(); // or a follower would need the snapshot for the entries that wait
-        }
         let Apply { queue, retention, .. } = &mut self.apply;
         // On a full disk, room comes first.
         let needed = if self.log.disk_space.is_full() {

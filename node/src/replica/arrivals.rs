@@ -47,7 +47,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.lose(peer, &self.cx);
                 self.members.versions.lose(now, peer);
                 self.members.peers.records.lose(peer);
-                self.cx.surplus.suspend(now);
                 self.step(Event::Unreachable(peer));
             }
             Arrival::Refused { reason, .. } => self.note(reason),
@@ -180,7 +179,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::Read { incarnation, id, lease } => {
-                cx.serve_follower();
                 let id = self.requests.reads.begin_remote(from, incarnation, id);
                 self.step(read_event(id, lease));
             }
@@ -237,7 +235,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !self.witness((from, store), &message) {
             return;
         }
-        self.cx.surplus.sender = Some(from);
         if attachment.len() == 0 {
             self.step(Event::Message { from, message, entries: &mut [] });
         } else if let Some(mut entries) = self.decode(from, attachment) {
@@ -246,11 +243,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.buffers.entries = entries;
         }
-        self.cx.surplus.sender = None;
     }
 
     fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
-        self.cx.serve_follower();
         if let Some(mut entries) = self.decode(from, attachment) {
             for entry in entries.drain(..) {
                 self.take_forwarded(generation, from, entry);

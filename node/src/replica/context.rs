@@ -6,33 +6,26 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
-    Capabilities, Generation, Identity, Index, LogTime, Membership, Message, NodeId, Outgoing, ProposalId,
-    Role, Standing, Time,
+    Capabilities, Generation, Identity, LogTime, Membership, Message, NodeId, Outgoing, ProposalId, Role,
+    Standing, Time,
 };
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
-use crate::replica::pacing::Pacing;
 use crate::replica::rest::Activity;
-use crate::replica::surplus::Surplus;
 
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
     pub(crate) origin: StoredOrigin,
-    pub(crate) options: Arc<Options>,
+    pub(crate) options: Arc<NodeConfig>,
     pub(crate) activity: Activity,
     /// It is one of many on its host, in a group other than 0.
     pub(crate) is_hosted: bool,
-    pub(crate) economy: Economy,
-    pub(crate) pacing: Pacing,
-    /// Whether a leader may have a surplus of followers.
-    pub(crate) is_thrifty: bool,
-    pub(crate) surplus: Surplus,
     /// What the engine can do.
     pub(crate) can: Capabilities,
     /// This node's clocks when the call began that is being handled: the monotonic one, and the wall clock.
@@ -49,50 +42,27 @@ pub(crate) struct Context {
     pub(crate) scratch: BytesMut,
 }
 
-/// What a replica saves while its host is busy: see [`Replica::economise`](crate::replica::Replica::economise).
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Economy {
-    pub(crate) is_on: bool,
-    /// The next entry waits for the clients that have just been answered.
-    pub(crate) awaits_clients: bool,
-    /// The commit index and the end of the log at the last look.
-    pub(crate) commit: Index,
-    pub(crate) last: Index,
-    /// The engine gets no tick before this.
-    pub(crate) ticks_from: Time,
-    /// A follower has sent a request, and may wait for the commit index until then.
-    pub(crate) is_followed_until: Time,
-    /// Otherwise the commit index gets no message of its own before this, even if the host is not busy.
-    pub(crate) notices_from: Time,
-}
-
 /// Size of the blocks of memory that headers of frames are cut from.
 const HEADS_BYTES: usize = 4 << 10;
-/// The same on a host, which copies each header at once: so a small block will do.
-const HOSTED_HEADS_BYTES: usize = 320;
 /// Room for the usual header.
 const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(
         (identity, origin): (Identity, StoredOrigin),
-        options: Arc<Options>,
+        options: Arc<NodeConfig>,
         (can, standing): (Capabilities, Standing),
         now: Time,
     ) -> Self {
         let (notes, scratch) = (Notes::default(), BytesMut::new());
         let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
-        let (activity, is_hosted, economy) = (Activity::Awake, false, Economy::default());
+        let (activity, is_hosted) = (Activity::Awake, false);
         Self {
             identity,
             origin,
             options,
             activity,
             is_hosted,
-            economy,
-            pacing: Pacing::default(),
-            is_thrifty: true,
-            surplus: Surplus::default(),
             can,
             now,
             wall,
@@ -111,12 +81,6 @@ impl Context {
         if self.led.is_none() && self.leads() {
             self.led = Some(standing.generation);
         }
-    }
-
-    /// A follower has sent a request.
-    pub(crate) fn serve_follower(&mut self) {
-        self.economy.is_followed_until = self.now + self.options.request_deadline;
-        self.surplus.suspend(self.now);
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -162,7 +126,7 @@ impl Context {
         forwards: Option<u64>,
     ) {
         if self.scratch.capacity() < HEAD_BYTES {
-            self.scratch.reserve(if self.is_hosted { HOSTED_HEADS_BYTES } else { HEADS_BYTES });
+            self.scratch.reserve(HEADS_BYTES);
         }
         let frame = message.seal(self.identity.store, attachment, &mut self.scratch);
         self.frames.push(OutgoingFrame { to, lane: message.lane(), frame, forwards });
@@ -187,6 +151,8 @@ pub(crate) fn hand_on<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use consensus_api::Index;
+
     use super::*;
     use crate::fixtures::identity;
 

@@ -11,7 +11,6 @@ use crate::replica::log::entry_blocks::Block;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::outputs::Action;
 use crate::replica::requests::forwarding;
-use crate::replica::surplus::Answered;
 use crate::replica::{ApplyWork, Replica};
 
 /// A message that the engine sends to itself in order to read its own log.
@@ -67,12 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
         }
-        if self.effects.committed > self.log.commit {
-            self.log.commit = self.effects.committed;
-            self.count_quorum(Answered::Entries);
-        } else if !self.effects.reads.is_empty() && self.cx.surplus.sender.is_some() {
-            self.count_quorum(Answered::Reads);
-        }
+        self.log.commit = self.log.commit.max(self.effects.committed);
         self.requests.take_limits(&self.effects, self.log.commit);
         self.carry_out_each(|effects| &mut effects.proposals, |it, (id, end)| it.proposal_outcome(id, end));
         self.carry_out_each(
@@ -128,9 +122,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let own = to == self.cx.identity.node;
         debug_assert!(!own || outgoing.entries.is_some(), "an engine sends itself only what its log holds");
         let Some(range) = outgoing.entries else { return self.send_or_hold(outgoing) };
-        if self.delays_entries(to, range) {
-            return;
-        }
         let Block { first, last, attachment } = match self.log.blocks.fill(to, range, &self.log.cache) {
             Ok(block) => block,
             Err(load) => return self.cx.actions.extend(load.map(Action::Load)),
@@ -159,10 +150,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             return self.log.writes.hold(seq, outgoing);
         }
-        let to = outgoing.to;
-        self.record_assertion(to, &outgoing.message);
+        self.record_assertion(outgoing.to, &outgoing.message);
         self.cx.send_of_engine(outgoing);
-        self.delay_frame(to);
     }
 
     /// Sends the messages whose write is durable by now, unless what they assert is no longer true.

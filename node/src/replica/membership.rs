@@ -8,7 +8,7 @@ use consensus_api::{Engine, Error, Event, Form, Generation, NodeId, PeerConnecti
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::origin::Origin;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
@@ -28,7 +28,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Uses the options and the form of commands that other groups of its host have, too.
-    pub(crate) fn share(&mut self, options: Arc<Options>, form: Arc<Form>) {
+    pub(crate) fn share(&mut self, options: Arc<NodeConfig>, form: Arc<Form>) {
         self.cx.options = options;
         self.members.versions.forms.set_own(form);
     }
@@ -205,7 +205,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {
-        self.members.admin.handing_over_until = self.cx.now + self.cx.options.timing.election_timeout_max;
+        self.members.admin.handing_over_until = self.cx.now + self.cx.options.election_timeout_max;
         self.step(Event::TransferLeadership { proposal, to });
     }
 }

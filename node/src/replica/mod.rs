@@ -6,17 +6,15 @@
 pub(crate) mod apply;
 mod applying;
 mod arrivals;
+pub(crate) mod compat;
 pub(crate) mod context;
 mod effects;
 pub(crate) mod joining;
-pub(crate) mod locality;
 pub(crate) mod log;
 pub(crate) mod members;
 mod membership;
 pub(crate) mod notes;
 pub(crate) mod outputs;
-pub(crate) mod pacing;
-pub(crate) mod packed;
 pub(crate) mod pause;
 pub(crate) mod per_incarnation;
 mod proposing;
@@ -25,7 +23,6 @@ pub(crate) mod requests;
 pub(crate) mod rest;
 mod rollback;
 pub(crate) mod snapshot_transfer;
-mod surplus;
 mod timers;
 mod transferring;
 mod view;
@@ -39,7 +36,7 @@ use consensus_api::{
 pub use outputs::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Tickets,
 };
-pub use recovery::Start;
+pub use recovery::ReplicaSetup;
 
 use crate::message::digest;
 use crate::read_level::ReadLevel;
@@ -153,22 +150,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             "members that count as steady are so"
         );
         self.tend_members(Self::continue_bootstrap);
-        let ticks = now >= self.tick_at();
-        if ticks {
+        if now >= self.tick_at() {
             // The state machine may have restored a newer snapshot than the engine knows of.
             let known = self.apply.queue.applied().min(self.cx.standing.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
         }
         self.requests.forwarding.pause.pass(now);
-        self.cx.pacing.pass(now);
         if self.cx.activity == Activity::Awake {
             self.tend_members(Self::exchange_versions);
         }
         if !self.members.is_bootstrapping() {
             self.advance_as_member(now);
         }
-        self.serve_surplus(ticks);
         self.tend_members(Self::run_admin_requests);
         if self.requests.proposals.has_late(now) {
             self.requests.proposals.expire(now);
@@ -218,7 +212,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.answer_snapshot_waiters(&mut self.cx);
         self.apply_committed();
         if !self.defers_commit_notice && self.has_news() {
-            self.send_commit_notice();
+            self.step(Event::Lull);
         }
     }
 

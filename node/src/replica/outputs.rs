@@ -43,14 +43,7 @@ impl<P, R> Default for Outputs<P, R> {
     }
 }
 
-impl<P, R> Outputs<P, R> {
-    pub(crate) fn is_empty(&self) -> bool {
-        let Self { frames, write, apply, reads, failed, failed_reads, actions } = self;
-        write.is_none()
-            && frames.len() + apply.len() + reads.len() + failed.len() + failed_reads.len() + actions.len()
-                == 0
-    }
-}
+impl<P, R> Outputs<P, R> {}
 
 /// What a replica wants done now and then.
 #[derive(Clone, PartialEq, Eq, Debug)]

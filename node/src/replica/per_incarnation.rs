@@ -11,31 +11,25 @@
 //! restarts that many times and sends a request each time, all under one leader; and no client waits for the answer, because the process
 //! that asked is gone.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use consensus_api::{Incarnation, Membership, NodeId};
-
-use crate::small_map::SmallMap;
 
 /// Incarnations remembered for each node: those heard from last.
 const INCARNATIONS_MAX: usize = 64;
 
 /// A value for each incarnation of each node.
 #[derive(Debug, Default)]
-pub(crate) struct PerIncarnation<T>(SmallMap<NodeId, VecDeque<(Incarnation, T)>>);
+pub(crate) struct PerIncarnation<T>(BTreeMap<NodeId, VecDeque<(Incarnation, T)>>);
 
 impl<T: Default> PerIncarnation<T> {
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The value for this incarnation, which counts as heard from now; the default at first. If there are as many nodes as a cluster may
     /// have members, those that are not members are forgotten.
     pub(crate) fn of(&mut self, node: NodeId, incarnation: Incarnation, members: &Membership) -> &mut T {
-        if self.0.len() >= Membership::MEMBERS_MAX && self.0.get(node).is_none() {
-            self.0.retain(|known| members.contains(known));
+        if self.0.len() >= Membership::MEMBERS_MAX && !self.0.contains_key(&node) {
+            self.0.retain(|known, _| members.contains(*known));
         }
-        let values = self.0.get_or(node, VecDeque::new());
+        let values = self.0.entry(node).or_default();
         let known =
             values.iter().position(|(known, _)| *known == incarnation).and_then(|at| values.remove(at));
         values.truncate(INCARNATIONS_MAX - 1);

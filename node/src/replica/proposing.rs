@@ -9,10 +9,6 @@ use crate::replica::requests::forwarding::clocks::{time_tick, timed};
 use crate::replica::requests::forwarding::{is_sound, refuse};
 use crate::replica::requests::proposals::Unawaited;
 
-/// With so many commands, or so many bytes, an entry of its own is worth it.
-const GATHERED_MAX: usize = 64;
-const GATHERED_BYTES_MAX: usize = 64 << 10;
-
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes what is queued: here if this node leads, else through the leader. Without a reachable leader it stays queued.
     pub(crate) fn propose_queued(&mut self) {
@@ -24,7 +20,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         while self.requests.proposals.may_propose()
             && self.engine.takes_proposals()
-            && !self.gathers_commands()
             && self.requests.forwarding.pause.is_over(self.cx.now)
         {
             let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
@@ -33,18 +28,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 return;
             }
             let Some(time) = self.requests.forwarding.time_of_entries(leader, &self.cx) else { return };
-            let Some(commands_max) = self.commands_allowed() else { return };
-            let Some(entry) = self.requests.proposals.next_entry(time, generation, commands_max) else {
+            let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
                 return;
             };
-            self.cx.pacing.proposed(self.cx.now, &entry);
             if leader != self.cx.identity.node {
                 let forwards = Some(entry.proposal.sequence);
                 let message = NodeMessage::Forward { generation };
                 self.cx.send_with(leader, &message, Attachment::of(&entry), forwards);
                 continue;
             }
-            self.cx.surplus.grow(self.cx.now, entry.record_len());
             self.step(Event::Propose(entry));
             if self.stopped.is_some() || self.cx.standing.generation != generation {
                 return;
@@ -52,34 +44,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// How many commands the next entry may have. `None` if they wait, because the group is paced.
-    #[inline]
-    fn commands_allowed(&mut self) -> Option<usize> {
-        match self.cx.pacing.allowance(self.cx.now) {
-            usize::MAX => Some(usize::MAX),
-            _ if self.requests.proposals.has_waited_long(self.cx.now) => Some(usize::MAX),
-            0 => None,
-            commands => Some(commands),
-        }
-    }
-
-    /// On a busy host a leader has one entry under way, unless many commands wait. The next one takes all that come meanwhile.
-    fn gathers_commands(&self) -> bool {
-        self.cx.economy.is_on
-            && self.cx.leads()
-            && (self.log.commit < self.cx.standing.last || self.cx.economy.awaits_clients)
-            && self.requests.proposals.are_few(GATHERED_MAX, GATHERED_BYTES_MAX)
-    }
-
-    /// Whether a few commands wait even without an entry under way. See `driver/regrouping.rs`.
-    pub(crate) const fn await_clients(&mut self, awaits: bool) {
-        self.cx.economy.awaits_clients = awaits;
-    }
-
     /// Advances log time, and asks the other voters for their clocks when due.
     #[inline]
     pub(crate) fn exchange_clocks(&mut self) {
-        let timing = self.cx.options.timing;
+        let timing = self.cx.options.timing();
         // Without a leader there is no election first, so the others get more time to answer.
         let patience = if E::CAPABILITIES.leader {
             timing.election_timeout_min

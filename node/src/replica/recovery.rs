@@ -1,11 +1,13 @@
 //! How a replica begins: from what its storage holds and the newest snapshot.
 
+use std::sync::Arc;
+
 use consensus_api::{
     Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Recovered,
-    Setup, SnapshotMark, StartError, Time, WriteSeq,
+    Setup, SnapshotMark, StartError, Time,
 };
 
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
@@ -19,44 +21,47 @@ use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::{Buffers, Replica};
 
-/// What a replica starts from besides its storage.
+/// What a replica starts from besides its storage. `O` is the type of the engine's options.
 #[derive(Debug)]
-pub struct Start<O> {
+pub struct ReplicaSetup<O> {
     /// The node's identity.
     pub identity: Identity,
-    /// The membership to bootstrap the cluster with. If the log holds one, that one counts.
-    #[doc(alias = "initial members")]
-    pub founders: Membership,
+    /// The membership to bootstrap the cluster with. A membership in the log takes precedence.
+    pub initial_members: Membership,
     /// The newest snapshot, which the state machine was restored from.
     pub snapshot: Option<SnapshotMark>,
-    /// The start of time.
+    /// The current time.
     pub now: Time,
-    /// The source of randomness.
+    /// The seed of all randomness.
     pub seed: u64,
     /// Options of the node.
-    pub options: Options,
+    pub config: NodeConfig,
     /// Options of the engine.
     pub engine: O,
+    /// Whether the replica belongs to a host, in a group other than 0. The host then chooses the first candidate, and owns the log.
+    pub is_hosted: bool,
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// A replica in the state that its storage holds. Call [`attach`](Self::attach) next.
+    /// Returns a replica in the state that its storage holds. Call [`attach`](Self::attach) next.
     ///
     /// # Errors
     /// [`StartError`] when the log and the snapshot, or the options, do not fit together.
-    pub fn recover(start: Start<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
-        Self::recover_as(start, recovered, false)
-    }
-
-    /// A replica that `is_hosted` is one of many on its host, in a group other than 0. It takes less memory from its first frame on.
-    pub(crate) fn recover_as(
-        start: Start<E::Options>,
-        recovered: Recovered,
-        is_hosted: bool,
-    ) -> Result<Self, StartError> {
-        let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
+    pub fn new(setup: ReplicaSetup<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
+        let ReplicaSetup {
+            identity,
+            initial_members,
+            snapshot,
+            now,
+            seed,
+            config: options,
+            engine,
+            is_hosted,
+        } = setup;
+        let options = Arc::new(options);
         let Recovered { mut outline, mut notes, is_substitute, .. } = recovered;
-        let (node, timing, flow, mut effects) = (identity.node, options.timing, options.flow, Effects::new());
+        let (node, timing, flow, mut effects) =
+            (identity.node, options.timing(), options.flow(), Effects::new());
         let setup =
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let origin = StoredOrigin::recover(&mut outline, node)?;
@@ -77,13 +82,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         note_membership(&outline, &initial_members, &mut notes);
         let (marked, restored) = check_snapshot(identity.node, &outline, snapshot.as_ref())?;
         let engine = E::recover(setup, &outline)?;
-        let members = (&identity, &options, &initial_members);
+        let members = (&identity, &*options, &initial_members);
         let members = Members::recover(members, (&outline, is_substitute), snapshot.as_ref(), bootstrap);
         let mut replica = Self {
-            log: LogState::new(&options, (engine.standing().commit, outline.compacted), WriteSeq(0)),
+            log: LogState::new(&options, engine.standing().commit, outline.compacted),
             apply: Apply::recover(&options, restored),
             requests: Requests::new(&identity, &options),
-            transfers: SnapshotTransfers::new(options.timing.election_timeout_min),
+            transfers: SnapshotTransfers::new(options.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
             defers_commit_notice: false,
@@ -92,7 +97,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new((identity, origin), options.into(), (E::CAPABILITIES, engine.standing()), now)
+                ..Context::new((identity, origin), options, (E::CAPABILITIES, engine.standing()), now)
             },
             engine,
             effects,

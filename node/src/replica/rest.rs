@@ -1,18 +1,11 @@
 //! What a host needs of a replica in order to let it rest. The host decides when: see `groups/tenancy.rs`.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use consensus_api::{Engine, Event, Frame, NodeId, Time};
+use consensus_api::{Effects, Engine, Frame, NodeId, Time};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
-use crate::replica::Replica;
-use crate::replica::context::Context;
-use crate::replica::pacing::Pacing;
-
-/// After a message that carries only the commit index, the next one waits until the group has had no entry for so long.
-const NOTICES_APART: Duration = Duration::from_millis(8);
+use crate::replica::{Buffers, Replica};
 
 /// What a replica does without being asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +60,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.stopped.is_none()
             && self.transfers.are_none()
             && self.log.blocks.is_idle()
-            && self.cx.surplus.is_idle()
             && !self.log.disk_space.is_full()
             && (self.members.is_steady() || self.members.is_settled())
     }
@@ -110,66 +102,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.engine.hasten_election(now, is_first);
     }
 
-    /// While its host is busy, a leader whose entries are being committed sends fewer heartbeats, and leaves the commit index to its next
-    /// entry or heartbeat, unless a follower has requests. Each message would wake a task on each host. A follower frees entries as soon
-    /// as they are applied, while the processor still has them in its cache.
-    pub(crate) fn economise(&mut self, is_host_busy: bool) {
-        let Self { cx, engine, log, apply, .. } = self;
-        let (timing, has_committed) =
-            (cx.options.timing, std::mem::replace(&mut cx.economy.commit, log.commit) < log.commit);
-        cx.economy.is_on = is_host_busy;
-        let has_appended = std::mem::replace(&mut cx.economy.last, cx.standing.last) < cx.standing.last;
-        if has_appended && !is_host_busy && cx.leads() && cx.now < cx.economy.notices_from {
-            // That entry has carried the commit index, and the next one probably will.
-            cx.economy.notices_from = cx.now + NOTICES_APART;
+    /// Frees the entry cache and the buffers of a quiescent replica.
+    pub(crate) fn shrink(&mut self) {
+        self.log.shrink();
+        self.buffers = Buffers::default();
+        self.cx.scratch = bytes::BytesMut::new();
+        self.cx.frames.shrink_to_fit();
+        self.out.apply.shrink_to_fit();
+        self.out.reads.shrink_to_fit();
+        self.requests.proposals.shrink();
+        if self.effects.is_empty() {
+            self.effects = Effects::after(self.effects.newest_write());
         }
-        if !cx.leads() || !is_host_busy {
-            cx.economy.ticks_from = Time::ZERO;
-        } else if has_committed {
-            let delay_max = (timing.election_timeout_min / 4).saturating_sub(timing.heartbeat);
-            cx.economy.ticks_from = (cx.now + timing.heartbeat).min(engine.deadline() + delay_max);
-        }
-        if is_host_busy && !cx.leads() {
-            log.cache.evict(apply.queue.next().min(log.writes.first_undurable()));
-        }
-    }
-
-    /// See [`Pacing`].
-    pub(crate) const fn pacing(&mut self) -> &mut Pacing {
-        &mut self.cx.pacing
-    }
-
-    pub(crate) const fn is_economising(&self) -> bool {
-        self.cx.economy.is_on
-    }
-
-    /// Whether no request waits for an answer of another member, be it a follower's read or an operator's request.
-    pub(crate) fn needs_no_answer(&self) -> bool {
-        self.is_quiet() && self.requests.reads.is_idle() && self.members.is_steady()
-    }
-
-    /// Whether this leader has news that must not wait for its next entry or heartbeat.
-    pub(crate) fn has_urgent_news(&self) -> bool {
-        let Context { economy, now, .. } = &self.cx;
-        (!economy.is_on && *now >= economy.notices_from || *now < economy.is_followed_until)
-            && self.has_news()
-    }
-
-    /// When news becomes urgent. An entry under way counts already: setting the timer at its commit would delay the answer.
-    #[inline]
-    pub(crate) fn news_deadline(&self) -> Time {
-        let Context { economy, now, standing, .. } = &self.cx;
-        let waits = *now < economy.notices_from && (standing.commit < standing.last || self.has_news());
-        if waits { economy.notices_from } else { Time::MAX }
-    }
-
-    /// Sends the commit index in a message of its own. The clients of a host often write to another group next, whose entry would queue
-    /// behind each such message; so a thrifty leader there sends few.
-    pub(super) fn send_commit_notice(&mut self) {
-        if E::CAPABILITIES.leader && self.cx.is_hosted && self.cx.is_thrifty {
-            self.cx.economy.notices_from = self.cx.now + NOTICES_APART;
-        }
-        self.step(Event::Lull);
     }
 
     /// Keeps no more than this replica's part of its host's budgets.
@@ -179,7 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// The log that it shares needs the room of its entries: it takes a snapshot, and keeps only what lagging members need.
-    pub(crate) const fn compact(&mut self) {
+    pub(crate) fn compact(&mut self) {
         self.apply.queue.want_compaction();
     }
 }

@@ -12,6 +12,8 @@
 //! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
 //! trip at most, and never stops a node.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{DurableState, Engine, Generation, Index, Message, NodeId, Role, StoreId, Time};
 
@@ -19,7 +21,6 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
-use crate::small_map::SmallMap;
 
 /// A doubt ends after this many election timeouts, because the peer may have been replaced by a release that cannot answer.
 const DOUBT_TIMEOUTS: u32 = 10;
@@ -28,7 +29,7 @@ const DOUBT_TIMEOUTS: u32 = 10;
 pub(crate) struct RollbackGuard {
     /// `None` if the engine reports no state, or the store has no ID.
     history: Option<History>,
-    peers: SmallMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
 }
 
 /// The states of a store that one incarnation of its node accounts for.
@@ -75,12 +76,12 @@ impl RollbackGuard {
             first: DurableState::default(),
             last: DurableState::default(),
         });
-        Self { history, peers: SmallMap::default() }
+        Self { history, peers: BTreeMap::default() }
     }
 
     /// Frames to this peer may have been lost, so the history is sent again.
     pub(crate) fn resend_history(&mut self, peer: NodeId) {
-        if let Some(peer) = self.peers.get_mut(peer) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
             peer.has_history = false;
         }
     }
@@ -88,7 +89,7 @@ impl RollbackGuard {
     /// There is a new connection to this peer, which may have restarted.
     pub(crate) fn connected(&mut self, peer: NodeId, cx: &mut Context) {
         self.resend_history(peer);
-        if let Some(known) = self.peers.get(peer).filter(|known| known.seen != DurableState::default()) {
+        if let Some(known) = self.peers.get(&peer).filter(|known| known.seen != DurableState::default()) {
             send_states(peer, known.store, &[known.seen], cx);
         }
     }
@@ -103,7 +104,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             history.assert(state);
         }
         let proposes = matches!(self.cx.standing.role, Role::Leader | Role::Peer);
-        let is_due = self.rollback.peers.get(to).is_none_or(|peer| {
+        let is_due = self.rollback.peers.get(&to).is_none_or(|peer| {
             !peer.has_history
                 || proposes
                     && self.cx.now >= peer.report_at
@@ -136,7 +137,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
             return self.note(format!("node {from} sent an invalid history of its disk"));
         };
-        let doubted_until = self.cx.now + self.cx.options.timing.election_timeout_max * DOUBT_TIMEOUTS;
+        let doubted_until = self.cx.now + self.cx.options.election_timeout_max * DOUBT_TIMEOUTS;
         let peer = self.witnessed(from, store);
         if (History { recovered, first, last }).explains(peer.seen) {
             (peer.seen, peer.doubted_until) = (peer.seen.max(last), Time::ZERO);
@@ -173,7 +174,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let states = [history.recovered, history.first, history.last];
         send_states(to, self.cx.identity.store, &states, &mut self.cx);
         // A host has too many groups to add a message for each heartbeat.
-        let timing = self.cx.options.timing;
+        let timing = self.cx.options.timing();
         let report_at =
             self.cx.now + if self.cx.is_hosted { timing.election_timeout_min } else { timing.heartbeat };
         let peer = self.rollback_peer(to);
@@ -193,11 +194,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
         let peers = &mut self.rollback.peers;
-        if peers.get(node).is_none() {
+        if peers.get(&node).is_none() {
             let members = self.engine.membership();
-            peers.retain(|peer| members.contains(peer));
+            peers.retain(|peer, _| members.contains(*peer));
         }
-        peers.get_or(node, Peer::default())
+        peers.entry(node).or_default()
     }
 }
 

@@ -13,11 +13,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn tick_at(&self) -> Time {
         let Self { cx, engine, members, .. } = self;
         let may_act = members.is_steady() || members.may_act(engine.membership(), cx);
-        if may_act && cx.activity != Activity::Resting {
-            engine.deadline().max(cx.economy.ticks_from)
-        } else {
-            Time::MAX
-        }
+        if may_act && cx.activity != Activity::Resting { engine.deadline() } else { Time::MAX }
     }
 
     /// When to call [`advance`](Self::advance) again if nothing happens before.
@@ -25,16 +21,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Self { cx, log, requests, transfers, members, .. } = self;
         let timers = [
             self.tick_at(),
-            // Messages have waited long enough for the followers that no quorum needs.
-            cx.surplus.deadline(),
-            // The commit index has waited long enough for an entry to carry it.
-            self.news_deadline(),
             // A proposal reaches its deadline.
             requests.proposals.next_expiry(),
             // The backoff after a proposal that no leader took ends.
             if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.pause.ends_at() },
-            // Commands have waited for the next slot of a paced group.
-            cx.pacing.deadline(),
             // A read reaches its deadline, or its round is retried.
             if requests.reads.have_no_work() { Time::MAX } else { requests.reads.next_deadline() },
             // A leader whose disk is full offers leadership again.

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Generation, Identity, Index, LogTime, NodeId, Standing, Time};
 
 use crate::cluster_version::Upgrade;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::replica::Replica;
 use crate::status::{Removal, StoreRefusal};
 
@@ -46,7 +46,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now
     }
 
-    pub(crate) fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &NodeConfig {
         &self.cx.options
     }
 
@@ -122,7 +122,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Why this node, which led that generation a moment ago, no longer leads, as far as it knows.
     pub fn why_leadership_ended(&self, now: Time, led: Generation) -> &'static str {
-        let silence_max = self.cx.options.timing.election_timeout_min / 2;
+        let silence_max = self.cx.options.election_timeout_min / 2;
         let another_leads = self.cx.standing.generation > led;
         if !self.engine.membership().is_voter(self.cx.identity.node) {
             "it lost its vote"

@@ -10,7 +10,7 @@ use tracing::Instrument;
 
 use crate::applier::Applier;
 use crate::applier::placement::Placement;
-use crate::applier::worker::PackedWorker;
+use crate::applier::worker::WorkerSetup;
 use crate::applier::worker_port::{Threads, WorkerPort};
 use crate::driver::inputs::Intake;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
@@ -19,10 +19,9 @@ use crate::groups::tenancy::Tenancy;
 use crate::handle::Node;
 use crate::handle::budget::Budget;
 use crate::handle::shared::Shared;
-use crate::handle::shared_status::SharedStatus;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::meter::Meter;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::replica::Replica;
 use crate::start::hosting::Hosting;
 
@@ -34,7 +33,7 @@ pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
     pub(crate) storage: L,
     pub(crate) transport: T,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) options: Options,
+    pub(crate) options: NodeConfig,
     pub(crate) placement: Placement,
     /// Snapshots are read back while they are written.
     pub(crate) proofreads: bool,
@@ -71,11 +70,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             Budget::channel(options.request_bytes_max, post.map(|post| post.exchange.budget.clone()));
         let threads =
             post.map_or(Threads::Own(identity.node), |post| Threads::Shared(post.exchange.pools.clone()));
-        let status = SharedStatus::new(status_of(&replica, transport.peers()), replica.upgrade());
+        let (publisher, status) =
+            StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let kept = Arc::downgrade(&snapshots);
-        let worker = PackedWorker::new(applier, snapshots, runtime.clone(), (placement, proofreads));
-        replica.log_time_passes(clock.now(), worker.log_time());
-        let mut worker = WorkerPort::new(worker, threads);
+        replica.log_time_passes(clock.now(), applier.log_time());
+        let setup = WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, proofreads };
+        let mut worker = WorkerPort::new(setup, threads);
         worker.0.place().map_err(no_thread)?;
         let parts = DriverParts {
             tenancy: hosting.map(|hosting| Tenancy::new(hosting.claim, &mut replica)),
@@ -84,7 +84,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             transport,
             clock,
             intake: Intake::new(receiver, budget.clone()),
-            publisher: StatusPublisher::new(status.clone()),
+            publisher,
             meter: Meter::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());

@@ -15,8 +15,8 @@ use crate::applier::Applier;
 use crate::applier::fallback_runtime::FallbackRuntime;
 use crate::applier::placement::Placement;
 use crate::handle::Node;
-use crate::options::{ApplyOn, NodeConfig, Options};
-use crate::replica::{Replica, Start};
+use crate::options::{ApplyOn, NodeConfig};
+use crate::replica::{Replica, ReplicaSetup};
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
 use crate::start::first_state::{restore_newest, save_initial_state};
@@ -59,10 +59,7 @@ pub struct Builder<S, D, E, L, T> {
     storage: L,
     transport: T,
     clock: Option<Arc<dyn Clock>>,
-    options: Options,
-    /// Where the state machine runs, if that is set.
-    apply_on: Option<ApplyOn>,
-    thrifty: bool,
+    options: NodeConfig,
     /// Those of the engine that was named when they were given.
     engine_options: Option<Box<dyn Any + Send>>,
     /// The node bootstraps no cluster, and waits to be added.
@@ -86,9 +83,7 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
             storage: NoStorage,
             transport: NoTransport,
             clock: None,
-            options: Options::default(),
-            apply_on: None,
-            thrifty: true,
+            options: NodeConfig::default(),
             engine_options: None,
             joins: false,
             proofreads: cfg!(debug_assertions),
@@ -130,8 +125,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
-        let Self { cluster, node, members, machine, storage, transport, hosting, thrifty, .. } = self;
-        let Self { clock, options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { cluster, node, members, machine, storage, transport, hosting, .. } = self;
+        let Self { clock, options, engine_options, joins, proofreads, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
         let engines = PhantomData;
         Builder {
@@ -143,8 +138,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             transport,
             clock,
             options,
-            apply_on,
-            thrifty,
             engine_options,
             joins,
             proofreads,
@@ -160,8 +153,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if let Some(seed) = hosting.simulation_seed {
             // What is measured, or needs a thread, would differ from run to run.
             (self.options.seed, self.proofreads) = (Some(seed), false);
-            self.apply_on =
-                self.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
+            self.options.apply_on =
+                self.options.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
         }
         Self { hosting: Some(hosting), engine_options, ..self }
     }
@@ -207,14 +200,15 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Sets the options of the node: see [`NodeConfig`] for each one's default and range.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
-        (self.apply_on, self.thrifty) = (config.apply_on, config.thrifty);
-        self.options = config.into();
+        self.options = config;
         self
     }
 
-    /// Replaces all options. [`config`](Self::config) takes the form that may still get new ones.
+    #[doc(hidden)]
+    #[deprecated(note = "use `config`")]
+    #[allow(deprecated, reason = "a released method")]
     #[must_use]
-    pub fn options(self, options: Options) -> Self {
+    pub fn options(self, options: crate::Options) -> Self {
         self.config(options.into())
     }
 
@@ -251,11 +245,11 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, thrifty, .. } = self;
-        let Self { clock, mut options, apply_on, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, .. } = self;
+        let Self { clock, mut options, engine_options, joins, proofreads, by_default, .. } = self;
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        options.check(transport.frame_bytes_max())?;
+        options.check_with_transport(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let (cluster, initial_members) =
@@ -280,30 +274,29 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
 
         let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
         if !snapshots.is_available() {
-            options.compaction.snapshot_every_bytes = 0;
+            options.snapshot_every_bytes = 0;
         }
         let own = machine.applied();
         if own.is_some() {
             options.apply_ahead_bytes_max = 0;
         }
-        let placement = Placement::of(&machine, apply_on, options.timing.heartbeat);
+        let placement = Placement::of(&machine, options.apply_on, options.heartbeat);
         let begins = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
         let mut applier =
             Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
         let snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
-        let start = Start {
+        let start = ReplicaSetup {
             identity: identity.clone(),
-            founders: initial_members,
+            initial_members,
             snapshot,
             now: clock.now(),
             seed,
-            options: options.clone(),
+            config: options.clone(),
+            is_hosted: group.is_some_and(|group| group != 0),
             engine: engine.map_or_else(E::Options::default, |options| *options),
         };
-        let mut replica =
-            Replica::<E, _, _>::recover_as(start, recovered, group.is_some_and(|group| group != 0))?;
-        replica.set_thrifty(thrifty);
+        let mut replica = Replica::<E, _, _>::new(start, recovered)?;
         check_own(node, own, replica.standing().last)?;
         replica.attach(&mut applier, snapshots.is_available())?;
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use consensus_api::{ClusterName, Form, Membership, Payload};
 
 use crate::groups::post::Claim;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::panics::lock;
 
 /// So many different values of a kind are shared. Groups with yet others have their own.
@@ -29,13 +29,13 @@ impl Hosting {
 /// What most groups have alike, kept once.
 #[derive(Default)]
 pub(crate) struct Interned {
-    options: Mutex<Vec<Arc<Options>>>,
+    options: Mutex<Vec<Arc<NodeConfig>>>,
     clusters: Mutex<Vec<(ClusterName, Membership)>>,
     forms: Mutex<Vec<(TypeId, Arc<Form>)>>,
 }
 
 impl Interned {
-    pub(crate) fn options(&self, options: &Options) -> Arc<Options> {
+    pub(crate) fn options(&self, options: &NodeConfig) -> Arc<NodeConfig> {
         intern(&self.options, Arc::new(options.clone()))
     }
 

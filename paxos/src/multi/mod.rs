@@ -27,7 +27,6 @@ mod watermark;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use consensus_api::prefetch::prefetch_room;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
     Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress, Role, Setup,
@@ -237,13 +236,6 @@ impl Engine for MultiPaxos {
         if let State::Proposing(leading) = &self.state {
             let members = leading.peers.iter().filter(|peer| peer.leaving.is_none());
             out.extend(members.map(|peer| peer.report(self.commit, self.log.compacted())));
-        }
-    }
-
-    #[inline]
-    fn prefetch_parts(&self) {
-        if let State::Proposing(leading) = &self.state {
-            prefetch_room(&leading.peers, 2);
         }
     }
 

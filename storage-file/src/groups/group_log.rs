@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use consensus_api::prefetch::prefetch;
 use consensus_api::{Batch, Identity, LogStorage, Recovered, Room, SnapshotStorage, StorageError, WriteSeq};
 
 use super::snapshots::{self, GroupSnapshots};
@@ -76,10 +75,6 @@ impl LogStorage for GroupLog {
 
     fn reader(&self) -> FileReader {
         FileReader { log: self.id, ..self.shared.log.reader() }
-    }
-
-    fn prefetch_parts(&self) {
-        prefetch(&*self.progress);
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch_task;
 use consensus_api::{Batch, Room, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
@@ -164,7 +163,6 @@ impl SharedLog {
                 Waiter::Removal(id, done) => snapshots::remove(self, id, done),
             }
         }
-        wakers.iter().for_each(prefetch_task);
         wakers.into_iter().for_each(Waker::wake);
     }
 

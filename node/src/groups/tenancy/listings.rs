@@ -134,10 +134,6 @@ impl Tenancy {
             peers.by_node.iter_mut().filter_map(|(node, peer)| Some((*node, peer.link.unlist(post.group)?)));
         ended.collect::<Vec<_>>().iter().for_each(|(node, signal)| peers.signal(*node, signal));
     }
-
-    pub(super) fn is_listed_elsewhere(&self) -> bool {
-        newest_listing(&mut lock(&self.exchange().peers), self.claim.0.group).is_some()
-    }
 }
 
 /// Only a leader's own host can list its group.

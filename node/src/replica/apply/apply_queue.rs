@@ -1,10 +1,11 @@
 //! [`ApplyQueue`]: committed entries on their way to the state machine, and when a snapshot is due.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use consensus_api::{Entry, Index, SmallQueue};
+use consensus_api::{Entry, Index};
 
-use crate::options::{CompactionPolicy, Options};
+use crate::options::NodeConfig;
 use crate::replica::apply::log_offsets::LogOffsets;
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Load, LoadPurpose};
@@ -12,13 +13,13 @@ use crate::replica::outputs::{Action, Load, LoadPurpose};
 /// What the state machine was given, and what it has applied.
 #[derive(Debug)]
 pub(crate) struct ApplyQueue {
-    policy: CompactionPolicy,
+    config: Arc<NodeConfig>,
     bytes_max: usize,
     /// The next entry to hand over.
     next: Index,
     applied: Index,
     /// Entries handed over and not applied yet, with their bytes.
-    under_way: SmallQueue<(Index, usize)>,
+    under_way: VecDeque<(Index, usize)>,
     bytes_under_way: usize,
     /// The last entry of the snapshot that is being restored.
     restoring: Option<Index>,
@@ -71,50 +72,24 @@ enum Compaction {
     Begun,
 }
 
-/// What is left of a queue that [is idle](ApplyQueue::is_idle).
-pub(crate) struct PackedQueue {
-    applied: Index,
-    bytes_since: u64,
-    entries_since: u64,
-    bytes_total: u64,
-    first_snapshot: FirstSnapshot,
-    points: [Box<[(Index, u64)]>; 2],
-}
-
-impl PackedQueue {
-    pub(crate) fn unpack(self, options: &Options) -> ApplyQueue {
-        let Self { applied, bytes_since, entries_since, bytes_total, first_snapshot, points: [near, far] } =
-            self;
-        let mut queue = ApplyQueue {
-            bytes_since,
-            entries_since,
-            first_snapshot,
-            bytes_total,
-            ..ApplyQueue::new(options, applied)
-        };
-        (queue.near.points, queue.far.points) = (near.into_vec().into(), far.into_vec().into());
-        queue
-    }
-}
-
 /// The largest and smallest distance between two points of the log whose offset is remembered.
 const POINT_BYTES_MAX: u64 = 256 << 10;
 const POINT_BYTES_MIN: u64 = 512;
 
 impl ApplyQueue {
-    pub(crate) fn new(options: &Options, applied: Index) -> Self {
-        let CompactionPolicy { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = options.compaction;
+    pub(crate) fn new(options: &Arc<NodeConfig>, applied: Index) -> Self {
+        let NodeConfig { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = **options;
         let apart = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
         let far_apart = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
         Self {
-            policy: options.compaction,
+            config: options.clone(),
             bytes_max: options.apply_bytes_max,
             ahead_bytes_max: options.apply_ahead_bytes_max,
             ahead: VecDeque::new(),
             bytes_ahead: 0,
             next: applied.next(),
             applied,
-            under_way: SmallQueue::new(),
+            under_way: VecDeque::new(),
             bytes_under_way: 0,
             restoring: None,
             loaded: VecDeque::new(),
@@ -140,17 +115,11 @@ impl ApplyQueue {
             && !self.is_snapshot_due()
     }
 
-    pub(crate) fn pack(self) -> PackedQueue {
-        let Self { applied, bytes_since, entries_since, bytes_total, first_snapshot, near, far, .. } = self;
-        let points = [near, far].map(|offsets| offsets.points.iter().copied().collect());
-        PackedQueue { applied, bytes_since, entries_since, bytes_total, first_snapshot, points }
-    }
-
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
 
-    pub(crate) const fn want_compaction(&mut self) {
+    pub(crate) fn want_compaction(&mut self) {
         if self.takes_snapshots() && !self.snapshotting && self.applied.0 > 0 {
             self.compaction = Compaction::Wanted;
         }
@@ -167,7 +136,7 @@ impl ApplyQueue {
     /// Has the next entries read from disk, up to this one. `epoch` is that of the log.
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
-            let (range, bytes_max) = (self.next..upto.next(), cx.options.flow.frame_bytes_max);
+            let (range, bytes_max) = (self.next..upto.next(), cx.options.inflight_frame_bytes_max);
             cx.actions.push(Action::Load(Load { purpose: LoadPurpose::Apply, range, bytes_max, epoch }));
         }
     }
@@ -243,7 +212,7 @@ impl ApplyQueue {
     }
 
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let CompactionPolicy { snapshot_every_bytes, snapshot_every_entries, .. } = self.policy;
+        let NodeConfig { snapshot_every_bytes, snapshot_every_entries, .. } = *self.config;
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
         let says_policy =
             snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
@@ -258,8 +227,8 @@ impl ApplyQueue {
     }
 
     /// Whether snapshots are taken without a request.
-    pub(crate) const fn takes_snapshots(&self) -> bool {
-        self.policy.snapshot_every_bytes > 0
+    pub(crate) fn takes_snapshots(&self) -> bool {
+        self.config.snapshot_every_bytes > 0
     }
 
     /// Whether the log still begins with its first entry, though the state holds data that no entry does.
@@ -313,7 +282,7 @@ impl ApplyQueue {
     }
 
     fn tail_from(&mut self, index: Index, needed: Index) -> Index {
-        let CompactionPolicy { keep_bytes, keep_bytes_max, .. } = self.policy;
+        let NodeConfig { keep_bytes, keep_bytes_max, .. } = *self.config;
         let usual = if self.compaction == Compaction::Begun {
             index.next()
         } else {

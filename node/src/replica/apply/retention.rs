@@ -3,7 +3,7 @@
 //! A member that is sent a snapshot will need all entries after it. On a slow link that is more than the log keeps behind the next
 //! snapshot, and often the next but one. Trimmed as usual, the log would lack entries again by the time the snapshot has arrived, and the
 //! member would be sent one snapshot after the other for ever. So more is kept, within
-//! [`keep_bytes_max`](crate::CompactionPolicy::keep_bytes_max), until no member needs it or the disk is full.
+//! [`keep_bytes_max`](crate::NodeConfig::keep_bytes_max), until no member needs it or the disk is full.
 //!
 //! How far a member is shows in what it is sent: that works for every engine, with a leader or without.
 
@@ -35,11 +35,6 @@ struct Behind {
 impl LogRetention {
     pub(crate) const fn new(patience: Duration) -> Self {
         Self { patience, behind: BTreeMap::new(), kept_behind: None }
-    }
-
-    /// Whether no member is known to lag, and no log is kept for one.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.behind.is_empty() && self.kept_behind.is_none()
     }
 
     /// This member will need everything from `next` on.

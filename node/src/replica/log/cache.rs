@@ -2,11 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::prefetch::prefetch_room;
 use consensus_api::{Entry, Index};
-
-/// The processor fetches the rest of a longer body by itself.
-const PREFETCHED_BYTES_MAX: usize = 512;
 
 /// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never evicted: this is its only copy.
 #[derive(Debug)]
@@ -21,10 +17,6 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { slots: VecDeque::new(), base: Index(1), bytes: 0, bytes_max }
-    }
-
-    pub(crate) const fn bytes_max(&self) -> usize {
-        self.bytes_max
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -97,18 +89,9 @@ impl Cache {
         self.slots.get(index.since(self.base) as usize)?.as_ref()
     }
 
-    /// Asks the processor for the place of the newest entry, and for that of the next.
-    #[inline]
-    pub(crate) fn prefetch_end(&self) {
-        if let Some(newest) = self.slots.back() {
-            prefetch_room(std::slice::from_ref(newest), 2);
-        }
-    }
-
-    /// Asks the processor for the bodies of the entries from this one on.
-    pub(crate) fn prefetch_from(&self, first: Index) {
-        let entries = (first.0..).map_while(|index| self.get(Index(index)));
-        entries.for_each(|entry| prefetch_room(&entry.body, entry.body.len().min(PREFETCHED_BYTES_MAX)));
+    /// Frees the unused slots.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.slots.shrink_to_fit();
     }
 
     fn clear(&mut self) {

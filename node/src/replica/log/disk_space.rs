@@ -51,7 +51,7 @@ impl DiskSpace {
     pub(crate) fn offers_leadership(&mut self, cx: &Context) -> bool {
         let is_due = cx.now >= self.next_offer(cx);
         if is_due {
-            self.offer_at = cx.now + cx.options.timing.election_timeout_max;
+            self.offer_at = cx.now + cx.options.election_timeout_max;
         }
         is_due
     }

@@ -6,13 +6,13 @@ pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Effects, Index, Op, Time, WriteSeq};
+use consensus_api::{Effects, Index, Op, Time};
 
 use self::cache::Cache;
 use self::disk_space::DiskSpace;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 
 #[derive(Debug)]
@@ -29,13 +29,12 @@ pub(crate) struct LogState<M> {
 }
 
 impl<M> LogState<M> {
-    /// A log in which all writes up to `written` are durable.
-    pub(crate) fn new(options: &Options, (commit, compacted): (Index, Index), written: WriteSeq) -> Self {
+    pub(crate) fn new(options: &NodeConfig, commit: Index, compacted: Index) -> Self {
         Self {
             commit,
             compacted,
             cache: Cache::new(options.cache_bytes_max),
-            writes: WritePipeline::after(written),
+            writes: WritePipeline::default(),
             blocks: EntryBlocks::default(),
             disk_space: DiskSpace::new(),
             disk_silent_since: Time::ZERO,
@@ -79,6 +78,13 @@ impl<M> LogState<M> {
         self.commit.min(self.writes.first_undurable().prev())
     }
 
+    /// Evicts all durable entries, and frees the buffers.
+    pub(crate) fn shrink(&mut self) {
+        self.cache.evict(self.writes.first_undurable());
+        self.cache.shrink_to_fit();
+        self.blocks.free_buffers();
+    }
+
     /// Frees memory: of the recent entries that are durable only as many stay as the budget allows, and none while a snapshot is restored.
     pub(crate) fn shrink_cache(&mut self, is_restoring: bool) {
         let undurable = self.writes.first_undurable();
@@ -93,13 +99,13 @@ impl<M> LogState<M> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, Generation};
+    use consensus_api::{Entry, Generation, WriteSeq};
 
     use super::*;
 
     #[test]
     fn what_is_committed_counts_as_durable_once_it_is_on_this_disk() {
-        let mut log = LogState::new(&Options::default(), (Index::ZERO, Index::ZERO), WriteSeq(0));
+        let mut log = LogState::new(&NodeConfig::default(), Index::ZERO, Index::ZERO);
         let mut effects = Effects::<()>::new();
         for index in [1, 2] {
             effects.write(Op::Put(Entry::noop(Generation::ZERO, Index(index))));

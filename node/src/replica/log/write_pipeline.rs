@@ -3,8 +3,10 @@
 //! The log gets the next write while it still syncs the one before, so it never waits for this node between two syncs. All writes that it
 //! has by then share the next sync: that is the group commit. Behind a few writes, further ones are merged here until the log catches up.
 
+use std::collections::VecDeque;
+
 use consensus_api::mutation::mutated;
-use consensus_api::{Batch, Index, Outgoing, SmallQueue, WriteSeq};
+use consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
 /// The most writes that the log has and has not reported durable.
 const UNDER_WAY_MAX: usize = 8;
@@ -22,13 +24,13 @@ pub struct WritePipeline<M> {
     /// The bytes of the queued entries.
     queued_bytes: usize,
     /// What the log has and has not reported durable, oldest first.
-    under_way: SmallQueue<(WriteSeq, usize)>,
+    under_way: VecDeque<(WriteSeq, usize)>,
     /// The bytes of their entries.
     under_way_bytes: usize,
     durable: WriteSeq,
     /// Monotonic queue of (write, lowest index it puts). Writes that a later one undercuts are dropped, so the front is the lowest.
-    undurable: SmallQueue<(WriteSeq, Index)>,
-    held: SmallQueue<(WriteSeq, Outgoing<M>)>,
+    undurable: VecDeque<(WriteSeq, Index)>,
+    held: VecDeque<(WriteSeq, Outgoing<M>)>,
 }
 
 impl<M> Default for WritePipeline<M> {
@@ -37,21 +39,16 @@ impl<M> Default for WritePipeline<M> {
             queued: Batch::new(),
             queued_seq: WriteSeq(0),
             queued_bytes: 0,
-            under_way: SmallQueue::new(),
+            under_way: VecDeque::new(),
             under_way_bytes: 0,
             durable: WriteSeq(0),
-            undurable: SmallQueue::new(),
-            held: SmallQueue::new(),
+            undurable: VecDeque::new(),
+            held: VecDeque::new(),
         }
     }
 }
 
 impl<M> WritePipeline<M> {
-    /// All writes up to this number are durable, and there are no others.
-    pub(crate) fn after(written: WriteSeq) -> Self {
-        Self { queued_seq: written, durable: written, ..Self::default() }
-    }
-
     /// The engine put an entry in write `seq`.
     pub fn put(&mut self, seq: WriteSeq, index: Index) {
         while self.undurable.back().is_some_and(|(_, lowest)| *lowest >= index) {
@@ -139,7 +136,7 @@ impl<M> WritePipeline<M> {
 
     /// Drops all held messages.
     pub(crate) fn drop_held(&mut self) {
-        self.held = SmallQueue::new();
+        self.held = VecDeque::new();
     }
 
     /// Whether a held message may be released.

@@ -38,10 +38,6 @@ pub(crate) enum RequestState {
 }
 
 impl AdminDedup {
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Takes an admin request, unless it was taken before. Returns what was known of it until now.
     pub(crate) fn take(&mut self, request: ProposalId, members: &Membership) -> RequestState {
         let remembered = self.0.of(request.node, request.incarnation, members);

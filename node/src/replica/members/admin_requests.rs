@@ -86,23 +86,6 @@ impl AdminRequests {
         self.handing_over || !self.waiting.is_empty() || !self.checks.is_empty()
     }
 
-    /// Whether a resting replica may drop it, because a new one would do the same.
-    pub(crate) fn is_blank(&self) -> bool {
-        // The backoff and `led_by` concern only requests that wait. The request of each check is in `waiting` or `dedup`.
-        let Self {
-            sequence,
-            waiting,
-            dedup,
-            checks: _,
-            pause: _,
-            led_by: _,
-            handing_over,
-            handing_over_until,
-        } = self;
-        let has_had_requests = *sequence > 0 || !waiting.is_empty() || !dedup.is_empty();
-        !has_had_requests && !handing_over && *handing_over_until == Time::ZERO
-    }
-
     /// Whether this very admin request is under way.
     pub(crate) fn waits_for(&self, request: &AdminRequest) -> bool {
         self.waiting.values().any(|waiting| waiting.request == *request)
@@ -231,7 +214,7 @@ impl AdminRequests {
         let leader = leader.filter(|leader| *leader != cx.identity.node);
         for (sequence, waiting) in &mut self.waiting {
             if waiting.handed.is_some() && cx.now >= waiting.repeat_at {
-                waiting.repeat_at = cx.now + cx.options.timing.election_timeout_max;
+                waiting.repeat_at = cx.now + cx.options.election_timeout_max;
                 if let Some(leader) = leader.filter(|_| waiting.handed == Some(generation)) {
                     waiting.send(leader, *sequence, cx);
                 }
@@ -265,7 +248,7 @@ impl AdminRequests {
     pub(crate) fn hand_to_leader(&mut self, sequence: u64, cx: &mut Context) -> Option<AdminRequest> {
         let (leader, waiting) = (cx.standing.leader?, self.waiting.get_mut(&sequence)?);
         waiting.handed = Some(cx.standing.generation);
-        waiting.repeat_at = cx.now + cx.options.timing.election_timeout_max;
+        waiting.repeat_at = cx.now + cx.options.election_timeout_max;
         if leader == cx.identity.node {
             return Some(waiting.request.clone());
         }
@@ -277,7 +260,7 @@ impl AdminRequests {
     fn ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         let result = match outcome {
             AdminOutcome::Done => Ok(()),
-            AdminOutcome::NotTaken => return self.again(sequence, cx.now + cx.options.timing.heartbeat / 4),
+            AdminOutcome::NotTaken => return self.again(sequence, cx.now + cx.options.heartbeat / 4),
             AdminOutcome::Refused(reason) => Err(Error::Refused { reason }),
             AdminOutcome::Unknown => Err(Error::OutcomeUnknown { reason: LEADER_LOST }),
         };
@@ -347,7 +330,7 @@ mod tests {
         let (mut requests, sequence, mut cx) = handed();
         requests.ended(sequence, AdminOutcome::NotTaken, &mut cx);
         assert!(requests.run(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
-        cx.now = cx.now + cx.options.timing.heartbeat;
+        cx.now = cx.now + cx.options.heartbeat;
         let [again] = requests.run(&Membership::default(), None, &mut cx)[..] else { panic!("one request") };
         assert_ne!(again, sequence);
         requests.ended(again, AdminOutcome::Done, &mut cx);
@@ -355,22 +338,11 @@ mod tests {
     }
 
     #[test]
-    fn a_resting_replica_keeps_the_ids_of_its_own_requests_and_of_those_that_it_took() {
-        assert!(AdminRequests::new().is_blank());
-        let (mut asking, sequence, mut cx) = handed();
-        asking.ended(sequence, AdminOutcome::Done, &mut cx);
-        assert!(!asking.is_busy() && !asking.is_blank(), "it would use the id again");
-        let mut leading = AdminRequests::new();
-        leading.dedup.take(cx.proposal(sequence), &Membership::default());
-        assert!(!leading.is_blank(), "it would carry out a duplicate");
-    }
-
-    #[test]
     fn a_request_that_was_handed_over_ends_unknown_without_a_leader() {
         let (mut requests, _, mut cx) = handed();
         cx.standing.leader = None;
         requests.run(&Membership::default(), None, &mut cx);
-        assert_eq!(requests.next_deadline(), cx.now + cx.options.timing.election_timeout_max);
+        assert_eq!(requests.next_deadline(), cx.now + cx.options.election_timeout_max);
         cx.now = cx.now + cx.options.request_deadline;
         requests.run(&Membership::default(), None, &mut cx);
         let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });

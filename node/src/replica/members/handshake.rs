@@ -4,6 +4,8 @@
 //! [`Hello`], and until then drops its messages. The exchange uses the messages about stores, so it works on every transport, for each group
 //! of a host, and with versions that have no cluster IDs.
 
+use std::collections::BTreeMap;
+
 use consensus_api::mutation::mutated;
 use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
 
@@ -11,7 +13,6 @@ use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
-use crate::small_map::SmallMap;
 
 /// The result of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +24,7 @@ pub(crate) enum Relation {
 }
 
 /// The decided handshakes with stores that the membership does not record.
-pub(crate) type Handshakes = SmallMap<NodeId, (StoreId, Relation)>;
+pub(crate) type Handshakes = BTreeMap<NodeId, (StoreId, Relation)>;
 
 impl<O: Clone> Members<O> {
     fn hello(&self, cx: &Context) -> Hello {
@@ -57,7 +58,7 @@ impl<O: Clone> Members<O> {
         is_recorded(in_force)
             || is_recorded(self.removal.members_as_of().1)
             || is_unchecked
-            || self.handshakes.get(peer) == Some(&(store, Relation::SameCluster))
+            || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
 
     /// That membership is committed, in that entry. The stores that it removes stay known, because their last messages need an answer.
@@ -76,7 +77,7 @@ impl<O: Clone> Members<O> {
         in_force.store(member).is_none()
             && in_force.contains(member)
             && cx.origin.get().is_some()
-            && self.handshakes.get(member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
+            && self.handshakes.get(&member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
     }
 
     /// Takes the hello of a peer, and its verdict on this node's store if it gave one. An empty node that the peer's cluster has added takes

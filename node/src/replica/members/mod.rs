@@ -23,7 +23,7 @@ use self::stores::StoreGuard;
 use self::transport_peers::TransportPeers;
 use self::versions::Versions;
 use crate::cluster_version::ClusterVersion;
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::replica::context::Context;
 
 /// The members, and this node's place among them. `O` are the engine's options.
@@ -42,14 +42,14 @@ pub(crate) struct Members<O> {
 
 impl<O> Members<O> {
     pub(crate) fn recover(
-        (identity, options, initial_members): (&Identity, &Options, &Membership),
+        (identity, options, initial_members): (&Identity, &NodeConfig, &Membership),
         (outline, is_substitute): (&LogSummary, bool),
         snapshot: Option<&SnapshotMark>,
         bootstrap: Option<Box<Bootstrap<O>>>,
     ) -> Self {
         Self {
             admin: AdminRequests::new(),
-            peers: transport_peers(options, outline),
+            peers: TransportPeers::new(options.election_timeout_min * 4, outline),
             stores: StoreGuard::new(is_substitute),
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
             before_log: StateBeforeLog::recover(snapshot, outline),
@@ -67,17 +67,6 @@ impl<O> Members<O> {
             && self.removal.next_deadline() == Time::MAX
     }
 
-    pub(crate) fn pack(self) -> PackedMembers {
-        let Self { admin, peers, stores, removal, before_log, mut handshakes, bootstrap: _, versions } = self;
-        let members = removal.members_as_of().1;
-        handshakes.retain(|peer| members.contains(peer) && members.store(peer).is_none());
-        let known = peers.known.clone();
-        let (peers, stores) =
-            ((!peers.is_blank()).then(|| Box::new(peers)), (!stores.is_blank()).then(|| Box::new(stores)));
-        let admin = (!admin.is_blank()).then(|| Box::new(admin));
-        PackedMembers { admin, peers, known, stores, removal, before_log, handshakes, versions }
-    }
-
     /// A member reports its version and the digest of its form, and may ask for this one's.
     pub(crate) fn version_received(
         &mut self,
@@ -93,34 +82,6 @@ impl<O> Members<O> {
             self.peers.discovery.ask(cx.now);
         }
     }
-}
-
-/// What is left of that while a replica rests.
-pub(crate) struct PackedMembers {
-    admin: Option<Box<AdminRequests>>,
-    peers: Option<Box<TransportPeers>>,
-    known: Membership,
-    stores: Option<Box<StoreGuard>>,
-    removal: RemovalDetector,
-    before_log: StateBeforeLog,
-    handshakes: Handshakes,
-    versions: Versions,
-}
-
-impl PackedMembers {
-    pub(crate) fn unpack<O>(self, options: &Options) -> Members<O> {
-        let Self { admin, peers, known, stores, removal, before_log, handshakes, versions } = self;
-        let mut peers =
-            peers.map_or_else(|| transport_peers(options, &LogSummary::default()), |peers| *peers);
-        peers.known = known;
-        let stores = stores.map(|stores| *stores).unwrap_or_default();
-        let admin = admin.map_or_else(AdminRequests::new, |admin| *admin);
-        Members { admin, peers, stores, removal, before_log, handshakes, bootstrap: None, versions }
-    }
-}
-
-fn transport_peers(options: &Options, outline: &LogSummary) -> TransportPeers {
-    TransportPeers::new(options.timing.election_timeout_min * 4, outline)
 }
 
 fn names(nodes: &[NodeId]) -> String {

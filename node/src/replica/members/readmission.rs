@@ -37,7 +37,7 @@ impl<O> Members<O> {
 
     /// A returning learner asks for its vote, and asks again later if it was refused.
     pub(crate) fn ask_for_vote(&mut self, in_force: &Membership, cx: &Context) {
-        let (node, every) = (cx.identity.node, cx.options.timing.election_timeout_max * 4);
+        let (node, every) = (cx.identity.node, cx.options.election_timeout_max * 4);
         if self.removal.asks_for_vote(cx.now, every) && in_force.returns(node) && cx.is_listed_in(in_force) {
             self.ask_once(AdminRequest::Promote { node }, cx);
         }

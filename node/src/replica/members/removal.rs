@@ -167,7 +167,7 @@ impl RemovalDetector {
     /// This node has no leader, or a sign that it was removed.
     #[cold]
     fn weigh(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
-        let patience = cx.options.timing.election_timeout_max;
+        let patience = cx.options.election_timeout_max;
         let follows = cx.standing.leader.is_some();
         let is_listed = in_force.contains(self.me);
         self.look_at = Time::MAX;
@@ -194,7 +194,7 @@ impl RemovalDetector {
 
     /// A member that has known no leader for two of the longest election timeouts asks the others whether they know it.
     fn ask_whether_known(&mut self, follows: bool, cx: &mut Context) {
-        let patience = cx.options.timing.election_timeout_max;
+        let patience = cx.options.election_timeout_max;
         if follows || !self.members.contains(self.me) {
             self.ask_at = None;
             return;

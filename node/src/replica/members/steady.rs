@@ -32,10 +32,6 @@ impl<O> WatchedMembers<O> {
         Self { members: Box::new(members), steady: None }
     }
 
-    pub(crate) fn into_inner(self) -> Members<O> {
-        *self.members
-    }
-
     /// Whether no part of them has work or a timer, at any time, and this node may act.
     pub(crate) const fn is_steady(&self) -> bool {
         self.steady.is_some()

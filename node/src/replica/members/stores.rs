@@ -43,11 +43,6 @@ impl StoreGuard {
         self.is_substitute = false;
     }
 
-    /// Whether it is as that of a new, ordinary disk.
-    pub(crate) fn is_blank(&self) -> bool {
-        self.refused.is_empty() && self.own.is_none() && self.ahead.is_empty() && !self.is_substitute
-    }
-
     /// Lists a store of another cluster among the refused stores, if it sends as a member that has another store.
     pub(super) fn refuse_quietly(&mut self, (node, found): (NodeId, StoreId), in_force: &Membership) {
         if let Some(known) = in_force.store(node) {

@@ -54,11 +54,6 @@ impl TransportPeers {
             && (!cx.can.membership_change || are_addresses_kept())
     }
 
-    /// Whether one that is made anew would learn all that this one knows, but for `known`: the transport has told it nothing.
-    pub(crate) fn is_blank(&self) -> bool {
-        self.logged.is_none() && !self.discovery.has_addresses() && self.records.own.is_none()
-    }
-
     pub(crate) fn next_deadline(&self) -> Time {
         let due = self.discovery.next_deadline().min(self.records.next_deadline());
         self.leaving.values().copied().fold(due, Time::min)

@@ -6,6 +6,7 @@
 
 mod forms;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{Form, Membership, NodeId, Role, Time};
@@ -14,13 +15,12 @@ use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::versions::forms::Forms;
-use crate::small_map::SmallMap;
 
 #[derive(Debug)]
 pub(crate) struct Versions {
     pub(crate) own: ClusterVersion,
     agreed: ClusterVersion,
-    reports: SmallMap<NodeId, Report>,
+    reports: BTreeMap<NodeId, Report>,
     /// When to ask the others again.
     ask_at: Time,
     /// The next deadline.
@@ -54,7 +54,7 @@ impl Versions {
         Self {
             own: ClusterVersion::with_machine(0),
             agreed: ClusterVersion::default(),
-            reports: SmallMap::default(),
+            reports: BTreeMap::default(),
             ask_at: Time::ZERO,
             look_at: Time::MAX,
             agreeing_until: Time::ZERO,
@@ -73,7 +73,7 @@ impl Versions {
 
     /// Whether this member runs a later version than the agreed one, and knows of no member that stands in the way.
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
-        let is_behind = |member| match self.reports.get(member) {
+        let is_behind = |member| match self.reports.get(&member) {
             Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
             report => report == Some(&Report::Silent),
         };
@@ -92,7 +92,7 @@ impl Versions {
 
     /// Whether this member has reported its version. If so, it reads messages that the first release could not.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
-        matches!(self.reports.get(node), Some(Report::Runs(..)))
+        matches!(self.reports.get(&node), Some(Report::Runs(..)))
     }
 
     /// A member became reachable.
@@ -104,7 +104,7 @@ impl Versions {
     /// This member became unreachable: a node that comes back under its number may run another version.
     pub(crate) fn lose(&mut self, now: Time, node: NodeId) {
         self.forms.lose(node);
-        if let Some(report @ Report::Runs(..)) = self.reports.get_mut(node) {
+        if let Some(report @ Report::Runs(..)) = self.reports.get_mut(&node) {
             *report = Report::Awaited(now);
             self.changes += 1;
         }
@@ -122,7 +122,7 @@ impl Versions {
 
     /// Notes that this member is asked.
     fn ask(&mut self, now: Time, node: NodeId, patience: Duration) {
-        let report = self.reports.get_or(node, Report::Awaited(now));
+        let report = self.reports.entry(node).or_insert(Report::Awaited(now));
         let before = *report;
         *report = match before {
             Report::Awaited(since) if since + patience <= now => Report::Silent,
@@ -135,7 +135,7 @@ impl Versions {
     /// The lowest version of all members, if all have reported theirs since then.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
         members.members().filter(|member| *member != me).try_fold(self.own, |lowest, member| {
-            match self.reports.get(member)? {
+            match self.reports.get(&member)? {
                 Report::Runs(version, at) if *at >= since => Some(lowest.lowest(*version)),
                 _ => None,
             }
@@ -161,7 +161,7 @@ impl Versions {
         if self.wants_more() {
             let others = members.members().filter(|node| *node != me);
             upgrade.behind = others
-                .filter_map(|node| match reports.get(node)? {
+                .filter_map(|node| match reports.get(&node)? {
                     Report::Runs(version, _) => (!version.covers(*own)).then_some((node, Some(*version))),
                     Report::Silent => Some((node, None)),
                     Report::Awaited(_) => None,
@@ -258,7 +258,7 @@ impl Versions {
         is_bootstrapping: bool,
         cx: &mut Context,
     ) -> Option<ClusterVersion> {
-        let (me, patience) = (cx.identity.node, cx.options.timing.election_timeout_max);
+        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
         let has_no_peers = is_bootstrapping || !members.contains(me);
         if has_no_peers != self.has_no_peers {
             (self.has_no_peers, self.wants_since, self.waited) = (has_no_peers, None, None);
@@ -271,7 +271,7 @@ impl Versions {
         let is_due = self.ask_at <= cx.now;
         if is_due {
             let is_awaited = self.reports.values().any(|report| matches!(report, Report::Awaited(_)));
-            self.ask_at = cx.now + if is_awaited { cx.options.timing.heartbeat } else { patience };
+            self.ask_at = cx.now + if is_awaited { cx.options.heartbeat } else { patience };
         }
         self.look_at = self.ask_at.min(self.look_at);
         for node in members.members().filter(|node| is_due && *node != me) {
@@ -291,7 +291,7 @@ impl Versions {
         if !proposes || self.agreeing_until > cx.now {
             return None;
         }
-        let lowest = self.lowest(members, me, cx.now - cx.options.timing.election_timeout_max)?;
+        let lowest = self.lowest(members, me, cx.now - cx.options.election_timeout_max)?;
         if self.agreed.covers(lowest) {
             return None;
         }

@@ -50,7 +50,7 @@ impl Forwarding {
 
     /// Backoff after a refusal: a moment later this node may know the new leader.
     pub(crate) fn pause(&mut self, cx: &Context) {
-        self.pause = Pause::until(cx.now + cx.options.timing.heartbeat / 10);
+        self.pause = Pause::until(cx.now + cx.options.heartbeat / 10);
     }
 
     /// The leader refused an entry for its time. Until another leads, entries go there without one.

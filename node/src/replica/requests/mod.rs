@@ -8,13 +8,13 @@ pub(crate) mod reads;
 pub(crate) mod waiting_list;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal, Time};
+use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal};
 
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};
 use self::reads::Reads;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::options::Options;
+use crate::options::NodeConfig;
 use crate::replica::context::Context;
 
 /// The requests of this node's clients, and those of other members.
@@ -25,27 +25,6 @@ pub(crate) struct Requests<P, R> {
     pub(crate) forwarding: Forwarding,
     aborted: Limit,
     forgotten: Limit,
-}
-
-/// What is left of them while a replica rests: the numbers that must never be used twice, and what is known of other members.
-pub(crate) struct PackedRequests {
-    proposals: [u64; 3],
-    reads: (u64, Option<Time>),
-    forwarding: Forwarding,
-    aborted: Generation,
-    forgotten: Generation,
-}
-
-impl PackedRequests {
-    pub(crate) fn unpack<P, R>(self, identity: &Identity, options: &Options) -> Requests<P, R> {
-        let [aborted, forgotten] =
-            [self.aborted, self.forgotten].map(|generation| Limit { generation, valid_behind: None });
-        let mut requests =
-            Requests { forwarding: self.forwarding, aborted, forgotten, ..Requests::new(identity, options) };
-        requests.proposals.resume(self.proposals);
-        requests.reads.resume(self.reads);
-        requests
-    }
 }
 
 /// A generation below which the engine has decided the fate of all proposals.
@@ -70,8 +49,8 @@ impl Limit {
 }
 
 impl<P, R> Requests<P, R> {
-    pub(crate) fn new(identity: &Identity, options: &Options) -> Self {
-        let (timing, deadline) = (options.timing, options.request_deadline);
+    pub(crate) fn new(identity: &Identity, options: &NodeConfig) -> Self {
+        let (timing, deadline) = (options.timing(), options.request_deadline);
         Self {
             proposals: Proposals::new(identity.clone(), deadline, options.entry_bytes_max),
             reads: Reads::new(deadline, timing.election_timeout_max, timing.election_timeout_min / 2),
@@ -84,18 +63,6 @@ impl<P, R> Requests<P, R> {
     /// Whether nothing waits, not even what no client does.
     pub(crate) fn is_idle(&self) -> bool {
         self.proposals.is_idle() && self.reads.is_idle() && self.are_limits_taken()
-    }
-
-    pub(crate) fn pack(self) -> PackedRequests {
-        let Self { proposals, reads, forwarding, aborted, forgotten } = self;
-        let (proposals, reads) = (proposals.counters(), reads.kept());
-        PackedRequests {
-            proposals,
-            reads,
-            forwarding,
-            aborted: aborted.generation,
-            forgotten: forgotten.generation,
-        }
     }
 
     /// The engine has decided the fate of proposals of earlier generations, and everything up to `commit` is committed.
@@ -191,7 +158,7 @@ mod tests {
         let (cx, [earlier, later]) = (context(2), [1, 2].map(|term| Generation::new(term, NodeId(2))));
         let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.options);
         requests.proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
-        requests.proposals.next_entry(LogTime::ZERO, earlier, usize::MAX).unwrap();
+        requests.proposals.next_entry(LogTime::ZERO, earlier).unwrap();
         let mut effects = Effects::<()>::new();
         effects.abort_below(later);
         requests.take_limits(&effects, Index(5));

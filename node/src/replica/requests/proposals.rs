@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
-use consensus_api::prefetch::prefetch_room;
 use consensus_api::{Entry, EntryKind, Error, Generation, Identity, LogTime, ProposalId, Time};
 
 use crate::replica::outputs::Tickets;
-use crate::replica::pacing::COMMAND_BYTES;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
@@ -99,6 +97,11 @@ impl<P> Proposals<P> {
         self.unawaited.insert(kind, (now + self.deadline, body));
     }
 
+    /// Frees the unused capacity of the queue.
+    pub(crate) fn shrink(&mut self) {
+        self.queue.shrink_to_fit();
+    }
+
     /// Whether there is nothing to propose.
     pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.retries.is_empty() && self.unawaited.is_empty()
@@ -107,25 +110,6 @@ impl<P> Proposals<P> {
     /// Whether no command is queued and no entry under way.
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.retries.is_empty() && self.waiting.is_empty()
-    }
-
-    /// Whether fewer commands and bytes than these are queued.
-    pub(crate) fn are_few(&self, commands: usize, bytes: usize) -> bool {
-        self.queue.is_below(commands, bytes)
-    }
-
-    /// Whether a queued command has used up an eighth of its timeout. Pacing does not hold it back any longer.
-    pub(crate) fn has_waited_long(&self, now: Time) -> bool {
-        self.queue.deadline().is_some_and(|deadline| deadline + self.deadline / 8 <= now + self.deadline)
-    }
-
-    /// All that must be kept of proposals while there are none.
-    pub(crate) const fn counters(&self) -> [u64; 3] {
-        [self.sequence, self.order, self.newest_taken]
-    }
-
-    pub(crate) const fn resume(&mut self, counters: [u64; 3]) {
-        [self.sequence, self.order, self.newest_taken] = counters;
     }
 
     /// Whether there is something that can be proposed now. A retry waits while a later batch is under way, because it could end up
@@ -153,18 +137,13 @@ impl<P> Proposals<P> {
     }
 
     /// The next entry to propose, which counts as under way from now on. `None` if there is nothing.
-    pub(crate) fn next_entry(
-        &mut self,
-        wall: LogTime,
-        generation: Generation,
-        commands_max: usize,
-    ) -> Option<Entry> {
+    pub(crate) fn next_entry(&mut self, wall: LogTime, generation: Generation) -> Option<Entry> {
         let mut waiting = loop {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
                 Some(waiting) if waiting.order < self.newest_taken => self.overtaken(waiting),
                 Some(waiting) => break waiting,
-                None => break self.next_batch(commands_max)?,
+                None => break self.next_batch()?,
             }
         };
         waiting.generation = generation;
@@ -181,9 +160,8 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    fn next_batch(&mut self, commands_max: usize) -> Option<Waiting<P>> {
-        let bytes_max = self.entry_bytes_max.min(commands_max.saturating_mul(COMMAND_BYTES));
-        let what = self.queue.next(bytes_max, commands_max).or_else(|| self.next_unawaited())?;
+    fn next_batch(&mut self) -> Option<Waiting<P>> {
+        let what = self.queue.next(self.entry_bytes_max).or_else(|| self.next_unawaited())?;
         self.order += 1;
         Some(Waiting { order: self.order, generation: Generation::ZERO, what })
     }
@@ -275,13 +253,6 @@ impl<P> Proposals<P> {
     pub(crate) fn end(&mut self, sequence: u64, error: &Error) {
         if let Some(waiting) = self.waiting.remove(sequence) {
             self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
-        }
-    }
-
-    #[inline]
-    pub(crate) fn prefetch_parts(&self) {
-        if let Some(oldest) = self.waiting.values().next() {
-            prefetch_room(&oldest.what.tickets, 1);
         }
     }
 

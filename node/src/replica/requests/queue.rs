@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::mutation::mutated;
-use consensus_api::{
-    Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, SmallQueue, Time,
-};
+use consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time};
 
 use crate::replica::outputs::Tickets;
 
@@ -31,7 +29,7 @@ pub(crate) fn of_users(kind: EntryKind, commands: Commands) -> impl Iterator<Ite
 /// Commands in the order of their arrival.
 #[derive(Debug)]
 pub(crate) struct Queue<P> {
-    queued: SmallQueue<Queued<P>>,
+    queued: VecDeque<Queued<P>>,
 }
 
 /// A command, or several, to be proposed.
@@ -192,7 +190,7 @@ impl QueuedCommand {
 
 impl<P> Queue<P> {
     pub(crate) fn new() -> Self {
-        Self { queued: SmallQueue::new() }
+        Self { queued: VecDeque::new() }
     }
 
     pub(crate) fn push(&mut self, wanted: QueuedCommand, ticket: P, deadline: Time) {
@@ -208,25 +206,20 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
-    pub(crate) fn is_below(&self, commands: usize, bytes: usize) -> bool {
-        self.queued.len() < commands
-            && self.queued.items().map(|queued| queued.wanted.bytes()).sum::<usize>() < bytes
-    }
-
     /// Takes out the commands of the next entry: as many as the limits allow, and at least one. A batch counts as one.
-    pub(crate) fn next(&mut self, bytes_max: usize, commands_max: usize) -> Option<ProposalBatch<P>> {
+    pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
         if let Some(alone) = self.lone_batch() {
             return Some(alone);
         }
         let first = self.queued.front()?;
         let (deadline, kind) = (first.deadline, first.wanted.kind());
-        let (commands, bytes) = self.fitting(kind, bytes_max, commands_max);
+        let (commands, bytes) = self.fitting(kind, bytes_max);
         let of_sessions = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
         let mut body = BytesMut::with_capacity(bytes + of_sessions);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
         let (mut latest, mut younger) = (deadline, VecDeque::new());
         while let Some(next) = self.queued.front().filter(|next| next.wanted.kind() == kind) {
-            let is_full = body.len() + next.wanted.bytes() > bytes_max || tickets.len() >= commands_max;
+            let is_full = body.len() + next.wanted.bytes() > bytes_max;
             if is_full && !tickets.is_empty() {
                 break;
             }
@@ -247,9 +240,9 @@ impl<P> Queue<P> {
     }
 
     /// How many queued commands fit into an entry of this kind, and their bytes. Operations of sessions come on top.
-    fn fitting(&self, kind: EntryKind, bytes_max: usize, commands_max: usize) -> (usize, usize) {
+    fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let (mut commands, mut bytes) = (0, 0);
-        for next in self.queued.items().take(commands_max).take_while(|next| next.wanted.kind() == kind) {
+        for next in self.queued.iter().take_while(|next| next.wanted.kind() == kind) {
             let with_next = bytes + next.wanted.bytes();
             if with_next > bytes_max && commands > 0 {
                 break;
@@ -277,6 +270,10 @@ impl<P> Queue<P> {
         })
     }
 
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.queued.shrink_to_fit();
+    }
+
     /// The earliest deadline.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.queued.front().map(|queued| queued.deadline)
@@ -296,7 +293,7 @@ impl<P> Queue<P> {
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = P> + '_ {
-        self.queued.take(usize::MAX).map(|queued| queued.ticket)
+        self.queued.drain(..).map(|queued| queued.ticket)
     }
 }
 
@@ -319,7 +316,7 @@ mod tests {
         for (ticket, wanted) in wanted.into_iter().enumerate() {
             queue.push(wanted, ticket, Time::ZERO);
         }
-        let batches = std::iter::from_fn(|| queue.next(bytes_max, usize::MAX));
+        let batches = std::iter::from_fn(|| queue.next(bytes_max));
         let batches = batches.map(|it| (it.count, it.body.len(), it.tickets)).collect();
         assert!(queue.is_empty());
         batches
@@ -340,7 +337,7 @@ mod tests {
         let (bytes, at) = (body.clone(), body.as_ptr());
         let mut queue = Queue::new();
         queue.push(alone, 0, Time::ZERO);
-        let proposed = queue.next(5, usize::MAX).expect("something is queued");
+        let proposed = queue.next(5).expect("something is queued");
         assert_eq!((proposed.count, &proposed.body, proposed.body.as_ptr()), (2, &bytes, at));
         assert_eq!((proposed.tickets, queue.is_empty()), (vec![0], true));
     }
@@ -349,7 +346,7 @@ mod tests {
     fn an_entry_takes_room_for_what_is_in_it_and_not_for_all_that_waits() {
         let mut queue = Queue::new();
         (0..10_000).for_each(|ticket| queue.push(command(6), ticket, Time::ZERO));
-        let first = queue.next(1000, usize::MAX).expect("something is queued");
+        let first = queue.next(1000).expect("something is queued");
         assert_eq!((first.tickets.len(), first.tickets.capacity()), (100, 100));
     }
 

@@ -128,15 +128,6 @@ impl<R> Reads<R> {
             && self.next_expiry == Time::MAX
     }
 
-    /// All that must be kept of reads while there are none: the next id, and how fresh the state is.
-    pub(crate) const fn kept(&self) -> (u64, Option<Time>) {
-        (self.next_id, self.freshness.reached)
-    }
-
-    pub(crate) const fn resume(&mut self, kept: (u64, Option<Time>)) {
-        (self.next_id, self.freshness.reached) = kept;
-    }
-
     /// Begins a round with everything queued, if there is anything and the backoff is over. Also says whether a lease may answer it.
     pub(crate) fn begin(&mut self, now: Time, generation: Generation) -> Option<(ReadId, bool)> {
         let lease = self.queue.is_empty() && !self.refresh;

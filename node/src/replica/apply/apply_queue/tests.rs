@@ -5,18 +5,19 @@ use crate::replica::apply::retention::NOWHERE;
 
 const DURABLE: Index = Index(u64::MAX);
 
-fn queue(compaction: CompactionPolicy, apply_bytes_max: usize, applied: Index) -> ApplyQueue {
-    let options = Options { compaction, apply_bytes_max, apply_ahead_bytes_max: 100, ..Options::default() };
-    ApplyQueue::new(&options, applied)
+fn queue(config: NodeConfig, apply_bytes_max: usize, applied: Index) -> ApplyQueue {
+    let options = NodeConfig { apply_bytes_max, apply_ahead_bytes_max: 100, ..config };
+    ApplyQueue::new(&Arc::new(options), applied)
 }
 
 #[test]
 fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
-    let policy = CompactionPolicy {
+    let policy = NodeConfig {
         snapshot_every_bytes: 8 << 20,
         snapshot_every_entries: u64::MAX,
         keep_bytes: 2 << 20,
         keep_bytes_max: 5 << 20,
+        ..NodeConfig::default()
     };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     (1..=7).for_each(|_| queue.hand_over(1 << 20, DURABLE));
@@ -37,7 +38,7 @@ fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
 
 #[test]
 fn no_number_of_entries_is_no_reason_for_a_snapshot() {
-    let policy = CompactionPolicy { snapshot_every_entries: 0, ..CompactionPolicy::default() };
+    let policy = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     assert!(!queue.snapshot_due(), "nothing has happened yet");
     queue.hand_over(1 << 20, DURABLE);
@@ -48,11 +49,12 @@ fn no_number_of_entries_is_no_reason_for_a_snapshot() {
 
 #[test]
 fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone() {
-    let policy = CompactionPolicy {
+    let policy = NodeConfig {
         snapshot_every_bytes: u64::MAX,
         snapshot_every_entries: 100,
         keep_bytes: 10_000,
         keep_bytes_max: 50_000,
+        ..NodeConfig::default()
     };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     for index in (100..=100_000).step_by(100) {
@@ -68,7 +70,7 @@ fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone()
 
 #[test]
 fn the_state_machine_is_given_no_more_than_its_budget() {
-    let mut queue = queue(CompactionPolicy::default(), 100, Index(4));
+    let mut queue = queue(NodeConfig::default(), 100, Index(4));
     assert_eq!(queue.next(), Index(5));
     queue.hand_over(60, DURABLE);
     assert!(queue.has_room());
@@ -81,7 +83,7 @@ fn the_state_machine_is_given_no_more_than_its_budget() {
 
 #[test]
 fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
-    let mut queue = queue(CompactionPolicy::default(), 100, Index(4));
+    let mut queue = queue(NodeConfig::default(), 100, Index(4));
     queue.hand_over(60, DURABLE);
     queue.skip_to(Index(90));
     queue.applied_upto(Index(5));
@@ -95,7 +97,7 @@ fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
 
 #[test]
 fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snapshot_is_due() {
-    let policy = CompactionPolicy { snapshot_every_entries: 4, ..CompactionPolicy::default() };
+    let policy = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     queue.hand_over(60, Index(1));
     queue.hand_over(60, Index(1));
@@ -112,7 +114,7 @@ fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snaps
 
 #[test]
 fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_is_not_tried_without_end() {
-    let mut queue = queue(CompactionPolicy::default(), usize::MAX, Index::ZERO);
+    let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
     assert!(!queue.snapshot_due(), "there is nothing but that state");
@@ -135,7 +137,7 @@ fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_i
 
 #[test]
 fn first_snapshot_without_a_new_member_is_not_due() {
-    let mut queue = queue(CompactionPolicy::default(), usize::MAX, Index::ZERO);
+    let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.hand_over(60, DURABLE);
     assert!(queue.lacks_first_snapshot() && !queue.snapshot_due());

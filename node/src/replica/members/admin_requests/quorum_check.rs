@@ -91,7 +91,7 @@ impl QuorumChecks {
             return false;
         }
         if cx.now >= check.probe_at {
-            check.probe_at = cx.now + cx.options.timing.heartbeat;
+            check.probe_at = cx.now + cx.options.heartbeat;
             self.last_probe = Time(cx.now.max(self.last_probe).0.saturating_add(1));
             let probe = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: self.last_probe };
             for voter in check.outstanding(current, next, cx.identity.node) {
@@ -128,7 +128,7 @@ impl QuorumCheck {
         if voters.is_empty() || voters == current.voters() {
             return Verdict::Confirmed;
         }
-        let (waited, timeout) = (cx.now.since(self.arrived), cx.options.timing.election_timeout_max);
+        let (waited, timeout) = (cx.now.since(self.arrived), cx.options.election_timeout_max);
         let outstanding = self.outstanding(current, next, cx.identity.node);
         let (mut silent, mut undecided, mut learners) = (Vec::new(), 0, Vec::new());
         for &voter in voters {

@@ -103,7 +103,7 @@ impl AddressDiscovery {
 
     /// Asks for the others' addresses, if this node may not know them all.
     pub(crate) fn discover(&mut self, members: &Membership, versions: &Versions, cx: &mut Context) {
-        let (me, patience) = (cx.identity.node, cx.options.timing.election_timeout_max);
+        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
         self.look_at = Time::MAX;
         if self.within_reach.is_empty() {
             return;

@@ -137,7 +137,7 @@ impl AddressRecords {
 
     /// The entry with addresses has its outcome.
     pub(crate) fn recorded(&mut self, outcome: &AdminOutcome, cx: &Context) {
-        let timing = cx.options.timing;
+        let timing = cx.options.timing();
         self.is_writing = false;
         if self.generation != Generation::ZERO {
             self.look_at = match outcome {
@@ -171,7 +171,7 @@ impl<O> Members<O> {
         let gives_way = self.admin.is_busy();
         let records = &mut self.peers.records;
         if gives_way {
-            records.look_at = cx.now + cx.options.timing.heartbeat;
+            records.look_at = cx.now + cx.options.heartbeat;
             return None;
         }
         records.is_writing = true;
@@ -180,7 +180,7 @@ impl<O> Members<O> {
 
     /// Asks members for what is missing. Returns whether to wait for an answer: not for long, because some never come.
     fn ask_for_addresses(&mut self, in_force: &Membership, cx: &mut Context) -> bool {
-        let (me, patience) = (cx.identity.node, cx.options.timing.election_timeout_max);
+        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
         let (discovery, versions, records) = (&self.peers.discovery, &self.versions, &mut self.peers.records);
         let is_own_open = records.own.is_some()
             && (in_force.address(me) != records.own.as_deref() || in_force.moves_from(me).is_some());
@@ -237,7 +237,7 @@ impl TransportPeers {
         if !self.discovery.has_addresses() {
             return target;
         }
-        let (records, patience) = (&mut self.records, cx.options.timing.election_timeout_max);
+        let (records, patience) = (&mut self.records, cx.options.election_timeout_max);
         let is_old = |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + patience <= cx.now;
         // Members of the first release would dial a member in vain until it has moved.
         if records.unanswered.iter().any(is_old) {

@@ -11,6 +11,7 @@
 //! Members send a digest first, and the form itself only if digests differ. Until it arrives, commands wait. A node that forwards one too
 //! early is asked to retry, and knows the form by then.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus_api::{Entry, Error, Form, Membership, NodeId, Reads, Time};
@@ -18,14 +19,13 @@ use consensus_api::{Entry, Error, Form, Membership, NodeId, Reads, Time};
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
 use crate::replica::requests::queue::of_users;
-use crate::small_map::SmallMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Forms {
     own: Arc<Form>,
     own_digest: u32,
     /// The members that run this version of the state machine, and have reported their form.
-    peers: SmallMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
     /// The members know this one's form.
     pub(crate) has_greeted: bool,
     /// Since when a member with another form is known.
@@ -71,14 +71,14 @@ impl Forms {
     /// A member of this machine version reports the digest of its form, or 0. Returns whether it differs from this one's.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {
-            self.peers.remove(from);
+            self.peers.remove(&from);
         } else {
-            let peer = self.peers.get_or(from, Peer { digest, other: None, is_lost: false });
+            let peer = self.peers.entry(from).or_insert(Peer { digest, other: None, is_lost: false });
             peer.other.take_if(|_| peer.digest != digest);
             (peer.digest, peer.is_lost) = (digest, false);
         }
         self.note_mixture(now);
-        self.peers.get(from).is_some_and(|peer| peer.digest != self.own_digest)
+        self.peers.get(&from).is_some_and(|peer| peer.digest != self.own_digest)
     }
 
     /// A member reports its form.
@@ -112,7 +112,7 @@ impl Forms {
 
     /// The node that comes back under this number may run another program.
     pub(crate) fn lose(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(node) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_lost = true;
         }
     }
@@ -129,7 +129,7 @@ impl Forms {
 
     /// The voters that can read this one's commands, itself included, and those that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
-        let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(*voter)?)?)));
+        let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(voter)?)?)));
         let (others, alike): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
         let others = others.into_iter().map(|(node, _)| node).collect();
         (alike.len() + usize::from(voters.contains(&me)), others)
@@ -174,7 +174,7 @@ impl Forms {
         if proposals.is_idle() {
             return true;
         }
-        let (me, known_at) = (cx.identity.node, since + cx.options.timing.election_timeout_max);
+        let (me, known_at) = (cx.identity.node, since + cx.options.election_timeout_max);
         let verdict = self.verdict(me, members.voters(), cx.now >= known_at);
         self.open_until = (verdict == Verdict::Undecided).then_some(known_at);
         match verdict {
@@ -210,7 +210,7 @@ impl Forms {
         me: NodeId,
         members: &Membership,
     ) -> bool {
-        let Some(peer) = self.peers.get(from) else { return false };
+        let Some(peer) = self.peers.get(&from) else { return false };
         let mut commands = of_users(entry.kind, entry.commands());
         match self.reads(peer) {
             Some(Reads::All) if peer.digest == self.own_digest => false,

@@ -14,8 +14,6 @@ use crate::replica::requests::forwarding::timekeeper::Timekeeper;
 
 /// Heartbeats between two questions to the voters what their clocks show.
 const ASKED_EVERY: u32 = 20;
-/// A busy host corrects the log time of each group in larger steps.
-const CORRECTED_EVERY_IF_BUSY: Duration = Duration::from_millis(500);
 /// Ended sessions are dropped only when an entry is written. Without clients' writes the leader writes one after so many milliseconds,
 /// then after twice as many, and so on: no session is held for more than twice the time it may be idle.
 const HELD_MS: u64 = 60_000;
@@ -79,9 +77,7 @@ impl Clocks {
         (patience, may_have_sessions): (Duration, bool),
         cx: &mut Context,
     ) -> bool {
-        if !(cx.economy.is_on && self.keeper.is_corrected_since(cx.now - CORRECTED_EVERY_IF_BUSY)) {
-            self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
-        }
+        self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
         if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {
             return false;
         }
@@ -95,7 +91,7 @@ impl Clocks {
         self.asked_for = cx.standing.generation;
         let others = members.voters().iter().copied().filter(|voter| *voter != node);
         let is_over = self.keeper.is_settled(cx.now) || self.keeper.has_prompt_reports(others.clone());
-        self.ask_at = cx.now + cx.options.timing.heartbeat * if is_over { ASKED_EVERY } else { 1 };
+        self.ask_at = cx.now + cx.options.heartbeat * if is_over { ASKED_EVERY } else { 1 };
         for voter in others {
             cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));
         }
@@ -193,7 +189,7 @@ impl Clocks {
         let asks = can_hand_over && cx.now >= wrong.ask_at;
         if asks {
             let pause = ASKED_AGAIN_AFTER << wrong.asked.min(ASKED_LESS_MAX);
-            wrong.ask_at = cx.now + cx.options.timing.election_timeout_max.saturating_mul(pause);
+            wrong.ask_at = cx.now + cx.options.election_timeout_max.saturating_mul(pause);
             wrong.asked = wrong.asked.saturating_add(1);
         }
         asks

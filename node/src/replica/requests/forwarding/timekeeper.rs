@@ -12,13 +12,13 @@
 //!
 //! It has no clock of its own: its callers say what clocks show.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{LogTime, Membership, NodeId, Time};
 
 use crate::message::peer_message::ClockReading;
-use crate::small_map::SmallMap;
 
 /// While log time is corrected, it runs faster or slower than the monotonic clock by one part in so many.
 const CORRECTION: i64 = 10;
@@ -83,7 +83,7 @@ pub(crate) struct Timekeeper {
     /// When log time settles: some time after a majority was heard. Until then every report sets it anew.
     settles: Option<Time>,
     wall: Offset,
-    others: SmallMap<NodeId, ClockOffsets>,
+    others: BTreeMap<NodeId, ClockOffsets>,
     /// Log time of this member; `None` until a majority of voters has reported.
     log: Option<Offset>,
     /// Whether `log` rests on a majority of clocks.
@@ -115,7 +115,7 @@ impl Timekeeper {
 
     /// Another member has reported its clocks, in answer to a question of time `asked`.
     pub(crate) fn hear(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
-        let known = self.others.get(from).and_then(|told| told.wall).zip(reading.wall);
+        let known = self.others.get(&from).and_then(|told| told.wall).zip(reading.wall);
         let took = now.since(asked);
         let then = match known {
             _ if took <= PROMPT => asked + took / 2,
@@ -152,22 +152,17 @@ impl Timekeeper {
         }
     }
 
-    /// Whether it has all its reports taken into account, and was corrected since then.
-    pub(crate) fn is_corrected_since(&self, then: Time) -> bool {
-        self.log.is_some() && !self.has_news && self.corrected > then
-    }
-
     #[cold]
     fn correct(&mut self, (now, wall): (Time, LogTime), members: &Membership, patience: Duration) {
         let passed = now.since(self.corrected);
         (self.corrected, self.has_news) = (now, false);
         self.wall = Offset::of(wall, now);
-        self.others.retain(|node| members.contains(node));
+        self.others.retain(|node, _| members.contains(*node));
         let (middle, is_majority) = self.middle_wall(now, members);
         let (common, all_go_by_it) = self.common(now, members);
         let newest = Offset::of(self.newest, now);
         let Some(log) = self.log.filter(|_| self.is_settled(now)) else {
-            if members.quorum_holds(|node| node == self.node || self.others.get(node).is_some()) {
+            if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node)) {
                 let settles = now + patience;
                 self.settles = Some(self.settles.map_or(settles, |before| before.min(settles)));
                 self.is_sure = is_majority || common.is_some();
@@ -206,7 +201,7 @@ impl Timekeeper {
 
     /// Whether another report of these voters would add nothing yet: each has answered without delay.
     pub(crate) fn has_prompt_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
-        voters.all(|voter| self.others.get(voter).is_some_and(|report| report.is_prompt))
+        voters.all(|voter| self.others.get(&voter).is_some_and(|report| report.is_prompt))
     }
 
     /// Whether log time has settled, and is only corrected from now on.
@@ -230,7 +225,7 @@ impl Timekeeper {
     }
 
     fn wall_of(&self, node: NodeId) -> Option<Offset> {
-        if node == self.node { Some(self.wall) } else { self.others.get(node)?.wall }
+        if node == self.node { Some(self.wall) } else { self.others.get(&node)?.wall }
     }
 
     /// The median of the voters' wall clocks, and whether a majority of them has reported one.
@@ -246,7 +241,7 @@ impl Timekeeper {
     /// The log time of the voters that are sure of theirs, and whether they are a majority.
     fn common(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
         let own = self.log.filter(|_| self.is_sure && self.is_settled(now));
-        let of = |voter| if voter == self.node { own } else { self.others.get(voter)?.log };
+        let of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
         middle(members, of).map_or((None, false), |(common, is_majority)| (Some(common), is_majority))
     }
 }

@@ -16,7 +16,7 @@ fn propose(
     generation: Generation,
 ) -> ProposalId {
     proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), ticket);
-    proposals.next_entry(LogTime::ZERO, generation, usize::MAX).unwrap().proposal
+    proposals.next_entry(LogTime::ZERO, generation).unwrap().proposal
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
     proposals.not_taken(first.sequence);
     assert!(proposals.take(second).eq([Some("second")]));
     assert!(proposals.may_propose());
-    assert!(proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).is_none());
+    assert!(proposals.next_entry(LogTime::ZERO, Generation::ZERO).is_none());
     assert!(matches!(proposals.failed[..], [("first", Error::NoLeader { .. })]), "{:?}", proposals.failed);
 }
 
@@ -55,7 +55,7 @@ fn what_goes_again_waits_for_the_later_and_not_for_the_earlier() {
     proposals.not_taken(sequences[2]);
     for ticket in ["second", "third"] {
         assert!(proposals.may_propose(), "only the lost one is under way");
-        let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap();
+        let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
         assert!(proposals.take(entry.proposal).eq([Some(ticket)]));
     }
     assert_eq!(proposals.failed.len(), 0);
@@ -76,7 +76,7 @@ fn waited_together() -> Proposals<&'static str> {
 #[test]
 fn commands_that_waited_for_a_leader_together_end_each_in_its_own_time() {
     let mut proposals = waited_together();
-    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap();
+    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     assert_eq!(entry.count, 3);
     proposals.expire(at(1_000));
     assert!(
@@ -92,10 +92,10 @@ fn commands_that_waited_for_a_leader_together_end_each_in_its_own_time() {
 #[test]
 fn what_ended_in_its_own_time_does_not_go_again_with_the_others() {
     let mut proposals = waited_together();
-    let refused = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap();
+    let refused = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     proposals.expire(at(1_000));
     proposals.not_taken(refused.proposal.sequence);
-    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap();
+    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     let commands: Vec<_> = entry.commands().map(Result::unwrap).collect();
     assert_eq!(commands, ["second", "third"]);
     assert!(proposals.take(entry.proposal).eq([Some("second"), Some("third")]));
@@ -105,7 +105,7 @@ fn what_ended_in_its_own_time_does_not_go_again_with_the_others() {
 #[test]
 fn only_what_is_refused_ends_of_what_goes_again() {
     let mut proposals = waited_together();
-    let again = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap().proposal;
+    let again = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap().proposal;
     proposals.not_taken(again.sequence);
     let error = Error::Refused { reason: "x".to_owned() };
     proposals.refuse_where(|command| command == b"second", &error);
@@ -116,7 +116,7 @@ fn only_what_is_refused_ends_of_what_goes_again() {
         "in its own time: {:?}",
         proposals.failed
     );
-    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO, usize::MAX).unwrap();
+    let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     assert!(entry.commands().eq([Ok(Bytes::from_static(b"third"))]));
     assert!(proposals.take(entry.proposal).eq([Some("third")]));
     proposals.refuse_where(|_| true, &error);

@@ -1,39 +1,18 @@
-//! [`NodeConfig`]: all options of a node. [`Options`]: the same in the form of the first release.
+//! [`Options`]: the options of a node in the form of release 0.1.0. The runtime converts them to a [`NodeConfig`].
 
-mod config;
+#![allow(deprecated, reason = "this module defines the deprecated items")]
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use consensus_api::{FlowLimits, OptionError, StartError, Timing};
 
-pub use crate::options::config::NodeConfig;
-
-/// Where the state machine runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ApplyOn {
-    /// On a thread of its own: a slow state machine delays no heartbeat.
-    #[default]
-    Thread,
-    /// On the node's own task. Saves two hand-overs between threads per batch, but every heartbeat waits for the longest `apply`: for state
-    /// machines that are quick without exception.
-    Inline,
-}
-
-/// Which node sends a snapshot to a member that needs one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum SnapshotSource {
-    /// The leader. The default.
-    #[default]
-    Leader,
-    /// A follower that has one: the leader asks it to, which spares the leader's disk and network. The leader sends it itself if no
-    /// follower can, or if the one it asked is gone, or silent for four of the shortest election timeouts. No effect without a leader.
-    Follower,
-}
+use crate::options::{ApplyOn, NodeConfig, SnapshotSource};
 
 /// When the node takes a snapshot, and how much log it keeps behind it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(alias("log truncation", "snapshot threshold"))]
+#[doc(hidden)]
+#[deprecated(note = "use `NodeConfig`")]
 pub struct CompactionPolicy {
     /// A snapshot is taken once this many bytes of log were applied since the last one. 64 MiB by default; 0 means never.
     pub snapshot_every_bytes: u64,
@@ -56,6 +35,8 @@ impl Default for CompactionPolicy {
 /// Options of a node, for programs that write them out field by field. So no field can be added: [`NodeConfig`] has all, and setters. A
 /// value outside of its range is refused at the start; where no range is stated, any value is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+#[deprecated(note = "use `NodeConfig`")]
 pub struct Options {
     /// Heartbeats and elections. `heartbeat`: 1 ms or more, 100 ms by default. `election_timeout_min`: at least twice that, 1 s by default.
     /// `election_timeout_max`: from there to 1,000,000 days, 2 s by default.
@@ -116,11 +97,6 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Bytes of the largest entry of commands: of one command, or of a batch that stays together, with 4 bytes for the length of each.
-    pub(crate) fn batch_bytes_max(&self) -> usize {
-        self.entry_bytes_max.max(self.command_bytes_max + 4)
-    }
-
     /// As [`NodeConfig::choose`].
     #[doc(hidden)]
     #[must_use]
@@ -185,10 +161,45 @@ fn released_name(option: &'static str) -> &'static str {
     }
 }
 
-/// Room for the headers of a message and of an entry, beside the commands.
-pub(crate) const FRAME_OVERHEAD_BYTES: usize = 1024;
-/// Snapshots are sent in pieces of a frame's size; smaller ones would take for ever.
-const FRAME_BYTES_LEAST: usize = 64 << 10;
+impl From<Options> for NodeConfig {
+    fn from(options: Options) -> Self {
+        let Options { timing, flow, request_deadline, change_deadline, request_bytes_max, .. } = options;
+        let Options { command_bytes_max, entry_bytes_max, cache_bytes_max, apply_bytes_max, .. } = options;
+        let Options { apply_ahead_bytes_max, clock_ahead_max, compaction, snapshot_source, .. } = options;
+        let Options { apply_on, compare_every_entries, seed, .. } = options;
+        let Timing { heartbeat, election_timeout_min, election_timeout_max } = timing;
+        let FlowLimits { inflight_frames_max, inflight_bytes_max, frame_bytes_max } = flow;
+        let CompactionPolicy { snapshot_every_bytes, snapshot_every_entries, keep_bytes, keep_bytes_max } =
+            compaction;
+        Self {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+            request_deadline,
+            change_deadline,
+            request_bytes_max,
+            command_bytes_max,
+            entry_bytes_max,
+            cache_bytes_max,
+            inflight_frames_max,
+            inflight_bytes_max,
+            inflight_frame_bytes_max: frame_bytes_max,
+            apply_bytes_max,
+            apply_ahead_bytes_max,
+            // The default of the first release. It counts as not set.
+            apply_on: Some(apply_on).filter(|on| *on != ApplyOn::Thread),
+            clock_ahead_max,
+            snapshot_every_bytes,
+            snapshot_every_entries,
+            keep_bytes,
+            keep_bytes_max,
+            snapshot_source,
+            compare_every_entries,
+            seed,
+            ..Self::default()
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

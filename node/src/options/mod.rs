@@ -1,12 +1,37 @@
 //! [`NodeConfig`]: all options of a node, each with its default and its range.
 
+pub(crate) mod compat;
+
 use std::time::Duration;
 
-use consensus_api::{FlowLimits, OptionError, SessionOp, Timing, options, record};
+use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
 
-use crate::options::{
-    ApplyOn, CompactionPolicy, FRAME_BYTES_LEAST, FRAME_OVERHEAD_BYTES, Options, SnapshotSource,
-};
+/// Room for the headers of a message and of an entry, beside the commands.
+pub(crate) const FRAME_OVERHEAD_BYTES: usize = 1024;
+/// Snapshots are sent in pieces of a frame's size; smaller ones would take for ever.
+const FRAME_BYTES_LEAST: usize = 64 << 10;
+
+/// Where the state machine runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ApplyOn {
+    /// On a thread of its own: a slow state machine delays no heartbeat.
+    #[default]
+    Thread,
+    /// On the node's own task. Saves two hand-overs between threads per batch, but every heartbeat waits for the longest `apply`: for state
+    /// machines that are quick without exception.
+    Inline,
+}
+
+/// Which node sends a snapshot to a member that needs one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum SnapshotSource {
+    /// The leader. The default.
+    #[default]
+    Leader,
+    /// A follower that has one: the leader asks it to, which spares the leader's disk and network. The leader sends it itself if no
+    /// follower can, or if the one it asked is gone, or silent for four of the shortest election timeouts. No effect without a leader.
+    Follower,
+}
 
 options! {
     /// All options of a node. The defaults suit a local network and an ordinary disk.
@@ -48,9 +73,9 @@ options! {
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
         /// Bytes of entries in one frame; a single larger entry still goes, alone.
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
-        /// Whether a leader with many requests sends at once only to the quickest followers that make a quorum, and to the others in
-        /// batches. That saves syncs and system calls; a request waits for the next batch if one of the quickest followers hangs.
-        thrifty: bool = [true] in [any],
+        /// Longest time that a loaded node delays proposals, so that more of them share an entry and a sync. The node waits only while
+        /// further proposals keep arriving, and never with a log in memory. 0 disables the delay.
+        batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
         /// Bytes of entries handed to the state machine and not yet applied.
         apply_bytes_max: usize = [16 MiB] in [1 ..],
         /// Bytes of committed entries that the state machine is given before they are durable on this node's own disk. With 0 it is given
@@ -58,9 +83,8 @@ options! {
         /// entries, and sends them again after a restart. No snapshot holds what the log lacks, and a state machine that persists its state
         /// itself ([`StateMachine::applied`](consensus_api::StateMachine::applied)) never runs ahead of the log.
         apply_ahead_bytes_max: usize = [0] in [0 ..],
-        /// Where the state machine runs. If not set, it runs on the node's task while it is quick, which saves two hand-overs between
-        /// threads, and on a thread of its own once it is slow; always there if it
-        /// [may block](consensus_api::StateMachine::may_block).
+        /// Where the state machine runs. If not set, a state machine that [may block](consensus_api::StateMachine::may_block) runs on a
+        /// thread. Any other state machine runs on the node's task, until a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
         /// How far this member's wall clock may be off those of the others, ahead or behind, before it reports that and hands over
         /// leadership. Log time follows a majority of clocks, whatever this one shows.
@@ -86,10 +110,46 @@ options! {
         /// The source of randomness for election timeouts. By default it is drawn at random.
         seed: Option<u64> = [None] in [0 ..],
     }
+    ignored { thrifty: bool = true, }
     fits Self::fit_each_other;
 }
 
 impl NodeConfig {
+    /// Sets [`request_deadline`](Self#structfield.request_deadline), which is a duration.
+    #[must_use]
+    pub fn request_timeout(self, timeout: Duration) -> Self {
+        self.request_deadline(timeout)
+    }
+
+    /// Sets [`change_deadline`](Self#structfield.change_deadline), which is a duration.
+    #[must_use]
+    pub fn membership_timeout(self, timeout: Duration) -> Self {
+        self.change_deadline(timeout)
+    }
+
+    /// Returns the heartbeat interval and the election timeouts.
+    pub const fn timing(&self) -> Timing {
+        let Self { heartbeat, election_timeout_min, election_timeout_max, .. } = *self;
+        Timing { heartbeat, election_timeout_min, election_timeout_max }
+    }
+
+    /// Returns the limits of flow control.
+    pub const fn flow(&self) -> FlowLimits {
+        let Self { inflight_frames_max, inflight_bytes_max, inflight_frame_bytes_max, .. } = *self;
+        FlowLimits { inflight_frames_max, inflight_bytes_max, frame_bytes_max: inflight_frame_bytes_max }
+    }
+
+    /// Returns the size in bytes of the largest entry: one command, or an atomic batch. Each command has a length prefix of 4 bytes.
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        self.entry_bytes_max.max(self.command_bytes_max + 4)
+    }
+
+    /// Checks the options, and that they fit a transport whose frames have at most `frame_bytes_max` bytes.
+    pub(crate) fn check_with_transport(&self, frame_bytes_max: usize) -> Result<(), StartError> {
+        self.check()?;
+        Ok(self.check_frame(frame_bytes_max)?)
+    }
+
     fn fit_each_other(&self) -> Result<(), OptionError> {
         let wrong = |option, problem| Err(OptionError::new(option, problem));
         let (min, max) = (self.election_timeout_min, self.election_timeout_max);
@@ -133,7 +193,7 @@ impl NodeConfig {
     }
 
     /// Checks that everything fits into the largest frame of the transport.
-    pub(crate) fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
+    fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
         if frame_bytes_max < FRAME_BYTES_LEAST {
             let problem =
                 format!("carries frames of {frame_bytes_max} bytes only; let it carry 64 KiB or more");
@@ -153,46 +213,6 @@ impl NodeConfig {
                 Err(OptionError::new(option, problem))
             }
             None => Ok(()),
-        }
-    }
-}
-
-impl From<Options> for NodeConfig {
-    fn from(options: Options) -> Self {
-        let Options { timing, flow, request_deadline, change_deadline, request_bytes_max, .. } = options;
-        let Options { command_bytes_max, entry_bytes_max, cache_bytes_max, apply_bytes_max, .. } = options;
-        let Options { apply_ahead_bytes_max, clock_ahead_max, compaction, snapshot_source, .. } = options;
-        let Options { apply_on, compare_every_entries, seed, .. } = options;
-        let Timing { heartbeat, election_timeout_min, election_timeout_max } = timing;
-        let FlowLimits { inflight_frames_max, inflight_bytes_max, frame_bytes_max } = flow;
-        let CompactionPolicy { snapshot_every_bytes, snapshot_every_entries, keep_bytes, keep_bytes_max } =
-            compaction;
-        Self {
-            heartbeat,
-            election_timeout_min,
-            election_timeout_max,
-            request_deadline,
-            change_deadline,
-            request_bytes_max,
-            command_bytes_max,
-            entry_bytes_max,
-            cache_bytes_max,
-            inflight_frames_max,
-            inflight_bytes_max,
-            inflight_frame_bytes_max: frame_bytes_max,
-            thrifty: true,
-            apply_bytes_max,
-            apply_ahead_bytes_max,
-            // The default of the first release. It counts as not set.
-            apply_on: Some(apply_on).filter(|on| *on != ApplyOn::Thread),
-            clock_ahead_max,
-            snapshot_every_bytes,
-            snapshot_every_entries,
-            keep_bytes,
-            keep_bytes_max,
-            snapshot_source,
-            compare_every_entries,
-            seed,
         }
     }
 }

@@ -1,0 +1,98 @@
+//! [`Batcher`]: delays proposals on a loaded runtime, so that more of them share an entry.
+//!
+//! An entry costs a sync on every node and a message to each follower, however few commands it has. On a loaded runtime, many clients are
+//! about to propose in a later poll. So the driver leaves requests in their channel for as long as each pass of the runtime adds several.
+//! No timer is involved: on an idle runtime a pass takes microseconds, and a pass that adds few requests ends the wait.
+
+use std::time::Duration;
+
+use consensus_api::Time;
+
+/// The wait continues only while each pass of the runtime adds at least this number of requests.
+const ADDED_MIN: usize = 4;
+/// The wait ends at this number of requests, because larger entries gain little.
+const REQUESTS_MAX: usize = 256;
+
+/// Decides in each poll of the driver whether the requests in the channel wait for more requests.
+#[derive(Debug)]
+pub(super) struct Batcher {
+    /// Whether the last request was a write. Reads need no sync, so they do not begin a wait.
+    pub(super) follows_write: bool,
+    /// Whether the last write to the log completed asynchronously. A log in memory has no sync to save.
+    pub(super) is_log_async: bool,
+    /// [`NodeConfig::batch_delay_max`](crate::NodeConfig::batch_delay_max).
+    delay_max: Duration,
+    wait: Option<Wait>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    until: Time,
+    /// Number of requests in the channel at the previous poll.
+    requests: usize,
+}
+
+impl Batcher {
+    pub(super) const fn new(delay_max: Duration) -> Self {
+        Self { follows_write: false, is_log_async: false, delay_max, wait: None }
+    }
+
+    /// Returns whether the `queued` requests wait for another pass of the runtime.
+    pub(super) fn waits(&mut self, queued: impl FnOnce() -> usize, now: impl FnOnce() -> Time) -> bool {
+        let wait = self.wait.take();
+        if !(self.follows_write && (self.is_log_async || wait.is_some())) {
+            return false;
+        }
+        let (requests, before) = (queued(), wait.map_or(0, |wait| wait.requests));
+        if (before + ADDED_MIN..REQUESTS_MAX).contains(&requests) {
+            let now = now();
+            let until = wait.map_or(now + self.delay_max, |wait| wait.until);
+            self.wait = (now < until).then_some(Wait { until, requests });
+        }
+        self.wait.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DELAY_MAX: Duration = Duration::from_millis(5);
+
+    fn after_write(delay_max: Duration) -> Batcher {
+        Batcher { follows_write: true, is_log_async: true, ..Batcher::new(delay_max) }
+    }
+
+    /// Returns the size of the batch, if each pass of the runtime takes `pass` and adds the next number in `added`.
+    fn batch_size(batcher: &mut Batcher, pass: Duration, added: &[usize]) -> usize {
+        let (mut requests, mut now) = (0, Time::ZERO);
+        for added in added {
+            (requests, now) = (requests + added, now + pass);
+            if !batcher.waits(|| requests, || now) {
+                return requests;
+            }
+        }
+        panic!("{requests} requests still wait");
+    }
+
+    #[test]
+    fn writes_several_per_pass_wait_up_to_the_limits() {
+        let mut batcher = after_write(DELAY_MAX);
+        assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[3, 50]), 3);
+        assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[4, 50, 4, 3, 50]), 61);
+        assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[200, 55, 4, 50]), 259, "the limit of requests");
+        assert_eq!(batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]), 30, "the limit of time");
+        assert_eq!(batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]), 30, "each wait has its own deadline");
+    }
+
+    #[test]
+    fn requests_after_read_or_memory_write_or_with_zero_delay_do_not_wait() {
+        for mut batcher in [
+            Batcher { follows_write: false, ..after_write(DELAY_MAX) },
+            Batcher { is_log_async: false, ..after_write(DELAY_MAX) },
+            after_write(Duration::ZERO),
+        ] {
+            assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[50, 50]), 50);
+        }
+    }
+}
