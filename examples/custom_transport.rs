@@ -4,7 +4,9 @@
 use std::{collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate::transport::{Arrival, Frame, Identity, Lane, PROTOCOL_VERSION, SendError, TransportError};
+use quorate::transport::{
+    Frame, Identity, Lane, PROTOCOL_VERSION, SendError, TransportError, TransportEvent,
+};
 use quorate::{ApplyContext, FileLog, Node, NodeId, StateMachine, Transport, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +22,7 @@ struct UnixSockets {
     hello: Frame, // begins each connection: what both nodes must have in common, and the sender's id
     /// Each lane to a peer has a connection, so that none waits for another; and room for so many bytes.
     lanes: BTreeMap<(NodeId, Lane), (mpsc::UnboundedSender<Waiting>, Arc<Semaphore>)>,
-    arrivals: Option<mpsc::Receiver<Arrival>>,
+    arrivals: Option<mpsc::Receiver<TransportEvent>>,
     tasks: tokio::task::JoinSet<()>, // they end with the transport
 }
 
@@ -57,7 +59,7 @@ impl Transport for UnixSockets {
         sender.send((frame, share.map_err(|_| SendError::Full)?)).map_err(|_| SendError::Unreachable)
     }
 
-    fn poll_arrival(&mut self, cx: &mut task::Context<'_>) -> task::Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut task::Context<'_>) -> task::Poll<TransportEvent> {
         let Some(arrivals) = &mut self.arrivals else { return task::Poll::Pending };
         task::ready!(arrivals.poll_recv(cx)).map_or(task::Poll::Pending, task::Poll::Ready)
     }
@@ -82,15 +84,19 @@ async fn dial(path: PathBuf, hello: Frame, mut waiting: mpsc::UnboundedReceiver<
     }
 }
 
-async fn receive(mut socket: UnixStream, group: Bytes, arrivals: mpsc::Sender<Arrival>) -> io::Result<()> {
+async fn receive(
+    mut socket: UnixStream,
+    group: Bytes,
+    arrivals: mpsc::Sender<TransportEvent>,
+) -> io::Result<()> {
     let Frame { head: theirs, mut body } = read(&mut socket).await?;
     let from = NodeId(body.try_get_u64()?);
     if theirs != group {
         let reason = format!("node {from} is of {theirs:?}, not {group:?}; give each cluster a folder");
-        let _ = arrivals.send(Arrival::Refused { peer: Some(from), reason }).await;
+        let _ = arrivals.send(TransportEvent::Refused { peer: Some(from), reason }).await;
         return tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop);
     }
-    while arrivals.send(Arrival::Frame { from, frame: read(&mut socket).await? }).await.is_ok() {}
+    while arrivals.send(TransportEvent::Frame { from, frame: read(&mut socket).await? }).await.is_ok() {}
     Ok(())
 }
 

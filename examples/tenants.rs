@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 
 use quorate::{ApplyContext, Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig};
-use quorate::{FileLogs, GroupId, Host, Queryable, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{GroupId, Host, Queryable, SharedFileLog, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
@@ -46,7 +46,7 @@ async fn start(folder: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
     let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
     let mut machines = Vec::new();
     for (id, socket) in sockets {
-        let logs = FileLogs::open(folder.join(format!("host-{id}")))?;
+        let logs = SharedFileLog::open(folder.join(format!("host-{id}")))?;
         let host =
             Host::builder("usage", id).storage(logs).transport(socket.with_peers(id, &peers)).start()?;
         let port = ClientListenerConfig::default().open_on_host(any, &host, ClientAccess::default()).await?;

@@ -193,17 +193,17 @@ pub use consensus_api::{
 pub use node::Choice as EngineChoice;
 pub use node::{
     AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, CompactionPolicy, GroupBuilder,
-    HostBuilder, HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryLogs,
-    MemoryReader, NewCluster, NoStorage, NoTransport, NodeConfig, Options, ReadLevel, Removal, SessionAnswer,
-    SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade, change_engine,
-    restore_backup, write_backup,
+    HostBuilder, HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryReader,
+    NewCluster, NoStorage, NoTransport, NodeConfig, Options, ReadLevel, Removal, SessionAnswer,
+    SharedMemoryLog, SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade,
+    change_engine, restore_backup, write_backup,
 };
 
 #[allow(deprecated, reason = "former names")]
-mod former;
+mod compat;
 
 #[allow(deprecated, reason = "former names")]
-pub use former::*;
+pub use compat::*;
 
 #[cfg(feature = "client")]
 pub use client::{
@@ -227,7 +227,7 @@ pub use raft::{Options as RaftOptions, Raft, RaftConfig};
 #[cfg(feature = "paxos")]
 pub use registers::{self, RegistersConfig};
 #[cfg(feature = "file")]
-pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileLogs, FileSnapshots, RecoveryMode};
+pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileSnapshots, RecoveryMode, SharedFileLog};
 #[cfg(all(feature = "tcp", not(feature = "client")))]
 pub use transport_tcp::Secret;
 #[cfg(feature = "tls")]

@@ -2,7 +2,7 @@
 
 #[doc(inline)]
 pub use consensus_api::{
-    Batch, Delivery, Entry, Identity, LogReader, LogStorage, LogSummary, NoSnapshots, Op, Recovered, Room,
-    Run, SNAPSHOT_CHUNK_BYTES_MAX, Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader,
+    Batch, DiskSpace, Entry, Identity, IncomingSnapshot, LogReader, LogStorage, LogSummary, NoSnapshots, Op,
+    Recovered, Run, SNAPSHOT_CHUNK_BYTES_MAX, Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader,
     SnapshotStorage, SnapshotWriter, StorageError, WriteSeq, record,
 };

@@ -2,7 +2,7 @@
 
 #[doc(inline)]
 pub use consensus_api::{
-    Address, AddressError, Arrival, Clock, Frame, Identity, Lane, PROTOCOL_VERSION, PeerConnection,
-    PeerRefusal, PeerRefusalKind, Reach, SendError, Time, Timer, Transport, TransportError, UnhashedTime,
-    WallInterval,
+    Address, AddressError, Clock, ConnectionState, Frame, Identity, Lane, PROTOCOL_VERSION, PeerConnection,
+    PeerRefusal, PeerRefusalKind, SendError, Time, Timer, Transport, TransportError, TransportEvent,
+    UnhashedTime, WallInterval,
 };

@@ -3,8 +3,8 @@
 use std::task::{Context, Poll};
 
 use quorate::{
-    Arrival, Batch, Frame, Identity, Lane, LogStorage, NodeId, Recovered, Room, SendError, SnapshotStorage,
-    StorageError, Transport, TransportError, WriteSeq,
+    Batch, DiskSpace, Frame, Identity, Lane, LogStorage, NodeId, Recovered, SendError, SnapshotStorage,
+    StorageError, Transport, TransportError, TransportEvent, WriteSeq,
 };
 
 /// A log or a transport. The function is called before each write, which fails if it says so, or before each frame.
@@ -30,7 +30,7 @@ where
         self.0.poll_durable(cx)
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.0.room()
     }
 
@@ -53,7 +53,7 @@ impl<T: Transport, F: FnMut(Lane, &Frame) + Send + 'static> Transport for Watche
         self.0.send(to, lane, frame)
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         self.0.poll_arrival(cx)
     }
 

@@ -14,7 +14,7 @@ use benches::process::{self, Process, memory, number};
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use quorate::{FileLogs, Host, HostConfig, Node, NodeId, Raw, Tcp};
+use quorate::{Host, HostConfig, Node, NodeId, Raw, SharedFileLog, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]
@@ -34,8 +34,11 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     let peers = orders.recv().await.ok_or("no peers were given")?;
     let tcp = listener.with_peers(id, &process::peers(&peers.split(' ').collect::<Vec<_>>())?[..]);
     let config = HostConfig::default().rests(rests.parse()?);
-    let host =
-        Host::builder("bench", id).storage(FileLogs::open(folder)?).transport(tcp).config(config).start()?;
+    let host = Host::builder("bench", id)
+        .storage(SharedFileLog::open(folder)?)
+        .transport(tcp)
+        .config(config)
+        .start()?;
     let mut groups: Vec<Node<Sink>> = Vec::new();
     process::answer("started");
     while let Some(order) = orders.recv().await {

@@ -17,7 +17,7 @@ use benches::process::number;
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
-use quorate::{FileLog, FileLogs, Host, Node, Raw, Tcp};
+use quorate::{FileLog, Host, Node, Raw, SharedFileLog, Tcp};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::spawn_blocking;
@@ -61,7 +61,7 @@ impl Cluster {
                         .start()?,
                 );
             } else {
-                let host = Host::builder("bench", id).storage(FileLogs::open(path)?).transport(tcp);
+                let host = Host::builder("bench", id).storage(SharedFileLog::open(path)?).transport(tcp);
                 hosts.push(host.start()?);
             }
         }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use quorate::{
-    Batch, FileLog, Identity, LogStorage, Recovered, Room, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, FileLog, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
 };
 use tokio::time::{Sleep, sleep_until};
 
@@ -89,7 +89,7 @@ impl LogStorage for SlowDisk {
         self.inner.reader()
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.inner.room()
     }
 

@@ -78,7 +78,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     }
 
     /// The engine's role, generation and indices. Cheap.
-    fn standing(&self) -> Standing;
+    fn standing(&self) -> EngineStatus;
 
     /// The state of the disk, asked once after [`recover`](Self::recover). It is never below a state that an earlier incarnation has
     /// [asserted](Message::asserts), nor below the generation of that state with a committed entry that was durable. `None` by default: then
@@ -275,7 +275,7 @@ impl Role {
 /// An engine's state in brief.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[doc(alias("status", "state"))]
-pub struct Standing {
+pub struct EngineStatus {
     /// The member's role.
     pub role: Role,
     /// The highest generation that the engine knows. While a leader is known, that leader's own. Zero for an engine without leaders.

@@ -1,4 +1,4 @@
-//! [`Form`]: the grammar of a type's byte form, derived from the type alone. It lets two programs check whether they read each other's
+//! [`PayloadSchema`]: the grammar of a type's byte form, derived from the type alone. It lets two programs check whether they read each other's
 //! commands.
 //!
 //! [`recorder`] derives it. It contains neither names nor the grouping of fields into structs, because the bytes contain neither.
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// The structure of a type's values, as far as it is known.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
-pub struct Form {
+pub struct PayloadSchema {
     /// The first rule is that of the value itself. A rule has one sequence for each variant of an enum, otherwise a single one. An empty
     /// rule is unknown.
     rules: Vec<Vec<Sequence>>,
@@ -57,7 +57,7 @@ enum Part {
 pub enum Reads {
     /// Nothing is safe: bytes that parse may mean something else.
     Nothing,
-    /// All values but those with a variant that it does not know: see [`Form::knows`].
+    /// All values but those with a variant that it does not know: see [`PayloadSchema::knows`].
     KnownVariants,
     /// All values, as far as the forms are known.
     All,
@@ -72,7 +72,7 @@ enum End {
     Untold,
 }
 
-impl Form {
+impl PayloadSchema {
     /// The form of this type. For most types this takes well below a millisecond.
     pub fn of<T: DeserializeOwned>() -> Self {
         recorder::record::<T>()

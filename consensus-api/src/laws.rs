@@ -1,10 +1,10 @@
-//! [`Laws`]: an engine's invariants as asserts, counted.
+//! [`Invariants`]: an engine's invariants as asserts, counted.
 
 /// Counts the laws that an [`Engine::check`](crate::Engine::check) has looked at.
 #[derive(Default, Debug)]
-pub struct Laws(pub u64);
+pub struct Invariants(pub u64);
 
-impl Laws {
+impl Invariants {
     /// Panics with this sentence unless the law holds.
     ///
     /// # Panics

@@ -56,6 +56,7 @@
 mod address;
 mod canonical;
 mod catch_up;
+mod compat;
 mod durable_state;
 mod election_timers;
 mod encoding;
@@ -64,7 +65,6 @@ mod entry;
 mod error;
 mod event;
 mod form;
-mod former;
 mod group_storage;
 mod handover;
 mod identity;
@@ -103,26 +103,26 @@ mod write;
 
 pub use address::{Address, AddressError};
 pub use catch_up::CatchUp;
+#[allow(deprecated, reason = "former names")]
+pub use compat::{Applied, Arrival, Delivery, Laws, Newcomers, Outline, Reach, Room, Standing, Succession};
 pub use durable_state::DurableState;
 pub use election_timers::ElectionTimers;
 pub use engine::{
-    Capabilities, Engine, FlowLimits, Message, MessageError, PeerProgress, Refusal, Role, Setup, Standing,
-    Timing,
+    Capabilities, Engine, EngineStatus, FlowLimits, Message, MessageError, PeerProgress, Refusal, Role,
+    Setup, Timing,
 };
 pub use entry::{Commands, Entry, EntryKind, ProposalId};
 pub use error::{Error, StartError, StorageError};
 pub use event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};
 #[doc(hidden)]
-pub use form::{Form, Reads};
-#[allow(deprecated, reason = "former names")]
-pub use former::{Applied, Newcomers, Outline, Succession};
+pub use form::{PayloadSchema, Reads};
 pub use group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
 pub use handover::Handover;
 pub use identity::{ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
 #[cfg(feature = "json")]
 pub use json::Json;
-pub use laws::Laws;
-pub use log_storage::{LogReader, LogStorage, Recovered, Room};
+pub use laws::Invariants;
+pub use log_storage::{DiskSpace, LogReader, LogStorage, Recovered};
 pub use log_summary::{LogSummary, Run};
 pub use membership::{Membership, MembershipError};
 pub use membership_change::MembershipChange;
@@ -146,7 +146,7 @@ pub use serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use session::{SessionId, SessionOp};
 pub use simple_log::{Simple, SimpleLog, SimpleReader};
 pub use snapshot_storage::{
-    Delivery, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
 };
 pub use state_machine::{Failure, Snapshot, StateMachine};
 /// The former name of [`UnhashedTime`].
@@ -156,8 +156,8 @@ pub use time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use tracked_log::TrackedLog;
 pub use transfer_request::TransferRequest;
 pub use transport::{
-    Arrival, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, Reach, SendError,
-    Transport, TransportError,
+    ConnectionState, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
+    Transport, TransportError, TransportEvent,
 };
 pub use window::{InFlight, Window};
 pub use wire::Wire;

@@ -27,7 +27,7 @@ pub struct Recovered {
 /// How much free space a log has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(alias("free space", "disk full", "quota"))]
-pub enum Room {
+pub enum DiskSpace {
     /// Enough for everything.
     Ample,
     /// Enough for entries under way, but not for more: the node proposes nothing new.
@@ -37,7 +37,7 @@ pub enum Room {
     Spent,
 }
 
-impl Room {
+impl DiskSpace {
     /// What an operator should know of a change.
     #[doc(hidden)]
     pub fn note_of_change(self, before: Self) -> Option<&'static str> {
@@ -113,8 +113,8 @@ pub trait LogStorage: Send + 'static {
     /// A full disk that is reported in this way is no failure: promise 3 is about writes that have begun.
     ///
     /// The default is right for a storage in memory, and for one that fails when its disk is full.
-    fn room(&self) -> Room {
-        Room::Ample
+    fn room(&self) -> DiskSpace {
+        DiskSpace::Ample
     }
 
     /// A reader. Cheap to make, and independent of the writer. Called after [`attach`](Self::attach).

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::Form;
+use crate::PayloadSchema;
 use crate::encoding::fingerprint::fingerprint;
 use crate::encoding::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
 use crate::encoding::schema::Schema;
@@ -70,8 +70,8 @@ pub trait Payload: Sized + Send + 'static {
 
     /// The grammar of the byte form, by which members check that they can read each other's commands; unknown by default.
     #[doc(hidden)]
-    fn form() -> Form {
-        Form::default()
+    fn form() -> PayloadSchema {
+        PayloadSchema::default()
     }
 }
 
@@ -119,8 +119,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         )
     }
 
-    fn form() -> Form {
-        Form::of::<Self>()
+    fn form() -> PayloadSchema {
+        PayloadSchema::of::<Self>()
     }
 }
 

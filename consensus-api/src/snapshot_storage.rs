@@ -12,7 +12,7 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
 /// mark. The snapshots of two disks may differ in their bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(alias("install snapshot", "transfer"))]
-pub struct Delivery {
+pub struct IncomingSnapshot {
     /// The log prefix that the snapshot covers.
     pub mark: SnapshotMark,
     /// The sender's disk.
@@ -50,7 +50,7 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`StorageError`] when it cannot be created.
-    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.begin(&delivery.mark).await
     }
 

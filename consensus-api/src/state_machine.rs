@@ -183,7 +183,7 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Restores a snapshot into an empty state machine to check that it is readable. The node does this for each new snapshot of up to
-    /// 8 MiB while the log still holds all entries; in debug builds and with `proofread_snapshots`, for any size. It discards a snapshot
+    /// 8 MiB while the log still holds all entries; in debug builds and with `verify_snapshots`, for any size. It discards a snapshot
     /// that fails, and reports the cause in its status.
     ///
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it. With a `restore` of your own it is

@@ -7,8 +7,8 @@ use std::hash::{Hash, Hasher};
 
 use crate::mutation::mutated;
 use crate::{
-    Effects, Entry, Generation, Index, Laws, LogSummary, Membership, Op, Run, SnapshotMark, Time, Timing,
-    UnhashedTime, WriteSeq,
+    Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark, Time,
+    Timing, UnhashedTime, WriteSeq,
 };
 
 /// A log as its engine knows it. Every change is passed to the storage in the same call, so the two differ only by what is being written.
@@ -193,7 +193,7 @@ impl TrackedLog {
     }
 
     /// Panics unless what is known of the writes is sound.
-    pub fn check(&self, laws: &mut Laws) {
+    pub fn check(&self, laws: &mut Invariants) {
         laws.hold(self.durable <= self.last(), "only what is in the log is durable");
         let mut newest = None;
         for pending in &self.pending {

@@ -51,7 +51,7 @@ impl Frame {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[doc(alias("event", "message"))]
-pub enum Arrival {
+pub enum TransportEvent {
     /// A frame from a peer that proved, in the handshake, to be of this cluster, engine and version.
     Frame {
         /// The sender.
@@ -99,7 +99,7 @@ pub struct PeerConnection {
     /// The address at which the peer last answered or is being dialled, as configured. A name is resolved for each attempt.
     pub address: Arc<str>,
     /// Whether frames to the peer get through.
-    pub reach: Reach,
+    pub reach: ConnectionState,
     /// Whether the peer has a connection to this node, on which it sends.
     #[doc(alias = "inbound")]
     pub calls: bool,
@@ -110,7 +110,7 @@ pub struct PeerConnection {
 /// Whether frames get through to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[doc(alias = "connection state")]
-pub enum Reach {
+pub enum ConnectionState {
     /// No attempt has ended yet.
     #[default]
     Untried,
@@ -120,7 +120,7 @@ pub enum Reach {
     Closed,
 }
 
-impl fmt::Display for Reach {
+impl fmt::Display for ConnectionState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Untried => "not tried yet",
@@ -181,7 +181,7 @@ pub enum PeerRefusalKind {
 /// 3. **Bounded.** Every queue has a limit in bytes. A full queue drops the frame and reports it.
 /// 4. **Lanes.** A frame does not wait behind frames of a later lane, except for one that is already being sent.
 /// 5. **Strangers are refused.** Frames of another cluster, engine or protocol version never arrive. The refusal is reported once, as
-///    [`Arrival::Refused`], with reason and remedy.
+///    [`TransportEvent::Refused`], with reason and remedy.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a transport",
     note = "give the builder one with `.transport(...)`: `Tcp`, or `LocalNetwork::transport` within one process"
@@ -200,7 +200,7 @@ pub trait Transport: Send + 'static {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError>;
 
     /// The next arrival.
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival>;
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent>;
 
     /// The most bytes one frame may have.
     fn frame_bytes_max(&self) -> usize;

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use quorate::{ClusterId, Error, Index, Membership, Node, NodeId, Reach, Role, Status};
+use quorate::{ClusterId, ConnectionState, Error, Index, Membership, Node, NodeId, Role, Status};
 
 use crate::grammar::{Read, Words};
 use crate::options::member_id;
@@ -195,7 +195,7 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     for peer in &status.peers {
         let _ = writeln!(text, "node {} holds the log up to {} of {}", peer.peer, peer.matched, status.last);
     }
-    for peer in status.connections.iter().filter(|peer| peer.reach != Reach::Open) {
+    for peer in status.connections.iter().filter(|peer| peer.reach != ConnectionState::Open) {
         let why = peer.refusal.as_ref().map(|refusal| format!(": {}", refusal.reason)).unwrap_or_default();
         let _ = writeln!(text, "node {} at {} is {}{why}", peer.peer, peer.address, peer.reach);
     }

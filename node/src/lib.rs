@@ -24,7 +24,7 @@
 //! * `Driver`: one task that takes in events, lets the replica advance, and carries out its outputs.
 //! * [`Node`]: the handle users hold; [`Builder`] makes one.
 //! * [`Host`]: many groups in one process, each a [`Node`].
-//! * Parts to assemble a node from within one process: [`MemoryLog`], [`MemoryLogs`], [`LocalNetwork`], [`SystemClock`].
+//! * Parts to assemble a node from within one process: [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`], [`SystemClock`].
 //!
 //! # What holds
 //!
@@ -47,6 +47,7 @@
 mod applier;
 mod backup;
 mod cluster_version;
+mod compat;
 mod driver;
 #[cfg(test)]
 mod fixtures;
@@ -55,7 +56,6 @@ mod handle;
 mod host;
 mod local_network;
 mod memory_log;
-mod memory_logs;
 mod message;
 mod meter;
 mod options;
@@ -64,6 +64,7 @@ mod panics;
 mod read_level;
 mod replica;
 mod reply;
+mod shared_memory_log;
 mod snapshot_header;
 mod start;
 mod status;
@@ -72,6 +73,8 @@ mod system_clock;
 pub use applier::{Applier, PointInTime};
 pub use backup::{BackupError, BackupInfo};
 pub use cluster_version::{ClusterVersion, Upgrade};
+#[allow(deprecated, reason = "a released name")]
+pub use compat::MemoryLogs;
 pub use handle::Node;
 pub use host::builder::HostBuilder;
 pub use host::channel::HostChannel;
@@ -80,7 +83,6 @@ pub use host::group::GroupBuilder;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
-pub use memory_logs::MemoryLogs;
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
 #[allow(deprecated, reason = "released names")]
@@ -100,6 +102,7 @@ pub use replica::{
 #[doc(hidden)]
 pub use reply::UNIQUE_SESSION;
 pub use reply::{Reply, SessionAnswer};
+pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;
 pub use start::choice::Choice;

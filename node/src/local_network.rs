@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport, TransportError};
+use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
 
 use crate::panics::lock;
 
@@ -102,17 +102,17 @@ impl LaneMail {
         Ok(())
     }
 
-    fn pop(&mut self) -> Option<Arrival> {
+    fn pop(&mut self) -> Option<TransportEvent> {
         let (from, frame) = self.frames.pop_front()?;
         self.bytes -= frame.len();
-        Some(Arrival::Frame { from, frame })
+        Some(TransportEvent::Frame { from, frame })
     }
 }
 
 impl Mail {
-    fn next(&mut self) -> Option<Arrival> {
+    fn next(&mut self) -> Option<TransportEvent> {
         if let Some((peer, reason)) = self.refusals.pop_front() {
-            return Some(Arrival::Refused { peer: Some(peer), reason });
+            return Some(TransportEvent::Refused { peer: Some(peer), reason });
         }
         self.lanes.iter_mut().find_map(LaneMail::pop)
     }
@@ -191,7 +191,7 @@ impl Transport for LocalTransport {
         Ok(())
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut mail = lock(&self.inbox.mail);
         let Some(next) = mail.next() else {
             mail.waker = Some(cx.waker().clone());
@@ -235,7 +235,7 @@ mod tests {
     fn arrivals(transport: &mut LocalTransport) -> Vec<Bytes> {
         let mut cx = Context::from_waker(Waker::noop());
         let next = || match transport.poll_arrival(&mut cx) {
-            Poll::Ready(Arrival::Frame { frame, .. }) => Some(frame.head),
+            Poll::Ready(TransportEvent::Frame { frame, .. }) => Some(frame.head),
             _ => None,
         };
         std::iter::from_fn(next).collect()
@@ -259,7 +259,7 @@ mod tests {
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         assert!(arrivals(&mut stranger).is_empty());
         let mut cx = Context::from_waker(Waker::noop());
-        let Poll::Ready(Arrival::Refused { peer, reason }) = a.poll_arrival(&mut cx) else {
+        let Poll::Ready(TransportEvent::Refused { peer, reason }) = a.poll_arrival(&mut cx) else {
             panic!("no refusal was reported")
         };
         assert_eq!(peer, Some(NodeId(2)));

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::{
-    EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusalKind, Reach,
-    Role, StoreId,
+    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
+    PeerRefusalKind, Role, StoreId,
 };
 
 /// The state of a node a moment ago. See [`Node::status`](crate::Node::status).
@@ -133,8 +133,10 @@ impl Status {
         if !members.contains(node) {
             return Some(format!("node {node} waits to be added to a cluster; add it on a member of that"));
         }
-        let away =
-            self.connections.iter().filter(|peer| peer.reach != Reach::Open && members.is_voter(peer.peer));
+        let away = self
+            .connections
+            .iter()
+            .filter(|peer| peer.reach != ConnectionState::Open && members.is_voter(peer.peer));
         // The other members run, and take this process for a duplicate.
         let mut refusals = away.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
@@ -191,10 +193,10 @@ pub(crate) mod tests {
 
     /// One of three members that does nothing.
     pub(crate) fn follower() -> Status {
-        status(Reach::Open)
+        status(ConnectionState::Open)
     }
 
-    fn status(reach: Reach) -> Status {
+    fn status(reach: ConnectionState) -> Status {
         let connection = |peer, reach| PeerConnection {
             peer: NodeId(peer),
             address: format!("10.0.0.{peer}:7000").into(),
@@ -214,7 +216,7 @@ pub(crate) mod tests {
             snapshot: Index::ZERO,
             membership: Membership::of_voters([1, 2, 3].map(NodeId)).unwrap(),
             peers: Vec::new(),
-            connections: vec![connection(2, Reach::Open), connection(3, reach)],
+            connections: vec![connection(2, ConnectionState::Open), connection(3, reach)],
             refused_stores: Vec::new(),
             removed: None,
             notes: Vec::new(),
@@ -225,24 +227,24 @@ pub(crate) mod tests {
     #[test]
     fn without_a_leader_the_node_names_the_members_to_start() {
         let why = |status: &Status| status.why_no_leader().unwrap();
-        let new = status(Reach::Closed);
+        let new = status(ConnectionState::Closed);
         assert!(
             why(&new).contains("not bootstrapped yet")
                 && why(&new).ends_with("start node 3 at 10.0.0.3:7000")
         );
-        assert!(why(&status(Reach::Open)).contains("different lists"));
-        let bootstrapped = Status { last: Index(7), ..status(Reach::Closed) };
+        assert!(why(&status(ConnectionState::Open)).contains("different lists"));
+        let bootstrapped = Status { last: Index(7), ..status(ConnectionState::Closed) };
         assert!(
             why(&bootstrapped).contains("a majority")
                 && why(&bootstrapped).ends_with("start node 3 at 10.0.0.3:7000")
         );
-        let waits = Status { membership: Membership::default(), ..status(Reach::Open) };
+        let waits = Status { membership: Membership::default(), ..status(ConnectionState::Open) };
         assert!(why(&waits).contains("add it on a member"));
         let removed = Some(Removal { at: Index(9), told_by: None });
         assert!(why(&Status { removed, ..bootstrapped.clone() }).contains("was removed"));
         let wiped = StoreRefusal { node: new.node, known: StoreId(1), found: StoreId(2) };
         assert!(
-            why(&Status { refused_stores: vec![wiped], ..status(Reach::Open) })
+            why(&Status { refused_stores: vec![wiped], ..status(ConnectionState::Open) })
                 .contains("known by another disk")
         );
         assert_eq!(Status { leader: Some(NodeId(2)), ..bootstrapped.clone() }.why_no_leader(), None);

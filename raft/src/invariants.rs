@@ -1,7 +1,7 @@
 //! The laws of Raft as asserts, in three forms: of one state, of one step, of a whole cluster. The five safety
 //! properties are those of the thesis' figure 3.2.
 
-use consensus_api::{Engine, Generation, Index, Laws, Membership, NodeId, ReadQueue, TrackedLog};
+use consensus_api::{Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog};
 
 use crate::log::Terms as _;
 use crate::membership;
@@ -10,7 +10,7 @@ use crate::raft::{Leadership, Raft, State};
 
 /// Panics unless this state on its own is sound.
 pub(crate) fn check(raft: &Raft) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     check_bounds(raft, &mut laws);
     check_log(&raft.log, &mut laws);
     laws.hold(raft.log.last_term() <= raft.term, "no entry is of a term that has not begun");
@@ -40,7 +40,7 @@ pub(crate) fn check(raft: &Raft) -> u64 {
     laws.0
 }
 
-fn check_bounds(raft: &Raft, laws: &mut Laws) {
+fn check_bounds(raft: &Raft, laws: &mut Invariants) {
     let log = &raft.log;
     laws.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
     laws.hold(log.snapshot_index() <= raft.commit, "only what is committed is in a snapshot");
@@ -49,7 +49,7 @@ fn check_bounds(raft: &Raft, laws: &mut Laws) {
     laws.hold(log.watermark() <= raft.commit, "the watermark covers committed entries only");
 }
 
-fn check_log(log: &TrackedLog, laws: &mut Laws) {
+fn check_log(log: &TrackedLog, laws: &mut Invariants) {
     log.check(laws);
     let mut next = log.compacted().next();
     let mut before = log.generation_at(log.compacted()).unwrap_or_default();
@@ -67,7 +67,7 @@ fn check_log(log: &TrackedLog, laws: &mut Laws) {
 
 /// Along a log every change of voters passes through a joint membership of the old ones and the new ones (thesis,
 /// section 4.3).
-fn check_memberships(log: &TrackedLog, laws: &mut Laws) {
+fn check_memberships(log: &TrackedLog, laws: &mut Invariants) {
     let snapshot = log.snapshot().map(|mark| (mark.index, mark.membership.clone()));
     let entries = log.memberships().iter();
     let known = entries.filter_map(|entry| Some((entry.index, Membership::decode(&entry.body).ok()?)));
@@ -88,7 +88,7 @@ fn check_memberships(log: &TrackedLog, laws: &mut Laws) {
     }
 }
 
-fn check_leader(raft: &Raft, leading: &Leadership, laws: &mut Laws) {
+fn check_leader(raft: &Raft, leading: &Leadership, laws: &mut Invariants) {
     let (log, own) = (&raft.log, raft.generation());
     laws.hold(raft.leader == Some(raft.node), "a leader knows that it leads");
     laws.hold(raft.vote == Some(raft.node), "a leader voted for itself");
@@ -113,7 +113,7 @@ fn check_leader(raft: &Raft, leading: &Leadership, laws: &mut Laws) {
     laws.0 += reads.check(leading.start);
 }
 
-fn check_peer(raft: &Raft, peer: &Peer, laws: &mut Laws) {
+fn check_peer(raft: &Raft, peer: &Peer, laws: &mut Invariants) {
     laws.hold(peer.matched < peer.next, "what is matched is not sent again");
     laws.hold(peer.next <= raft.log.last().next(), "only what is in the log is sent");
     let Some(window) = peer.window() else { return };
@@ -128,7 +128,7 @@ fn check_peer(raft: &Raft, peer: &Peer, laws: &mut Laws) {
 
 /// Panics unless `after` may follow `before` in one step.
 pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     laws.hold(before.node == after.node, "a member keeps its id");
     laws.hold(before.term <= after.term, "terms only grow");
     laws.hold(before.commit <= after.commit, "what is committed stays committed");
@@ -160,7 +160,13 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     laws.0
 }
 
-fn check_leading_step(before: &Raft, old: &Leadership, after: &Raft, new: &Leadership, laws: &mut Laws) {
+fn check_leading_step(
+    before: &Raft,
+    old: &Leadership,
+    after: &Raft,
+    new: &Leadership,
+    laws: &mut Invariants,
+) {
     let last = before.log.last();
     laws.hold(last <= after.log.last(), "a leader never truncates its log (leader append-only)");
     laws.hold(
@@ -190,7 +196,7 @@ fn check_leading_step(before: &Raft, old: &Leadership, after: &Raft, new: &Leade
 
 /// Panics unless these states of one cluster's members may exist together.
 pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
         for other in &members[at + 1..] {
             laws.hold(one.node != other.node, "every member has an id of its own");
@@ -217,7 +223,7 @@ pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
     laws.0
 }
 
-fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], laws: &mut Laws) {
+fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], laws: &mut Invariants) {
     for member in members.iter().filter(|member| member.node != leader.node) {
         // What a member knows to be committed was committed in its own term at the latest.
         if member.term <= leader.term {

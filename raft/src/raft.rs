@@ -4,9 +4,9 @@ use std::hash::{Hash, Hasher};
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
-    Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op, PeerProgress,
-    ReadQueue, Role, Setup, Standing, StartError, Time, TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry, Event,
+    FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op,
+    PeerProgress, ReadQueue, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 use crate::election::Tally;
@@ -158,7 +158,7 @@ impl Engine for Raft {
         leading.peers.iter().any(|peer| news_for(log, *commit, peer).is_some())
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> EngineStatus {
         let role = match self.state {
             State::Leader(_) => Role::Leader,
             State::PreCandidate(_) | State::Candidate(_) => Role::Candidate,
@@ -170,7 +170,7 @@ impl Engine for Raft {
             _ => None,
         };
         let generation = Generation::new(self.term.0, self.leader.unwrap_or_default());
-        Standing { role, generation, leader, commit: self.commit, last: self.log.last() }
+        EngineStatus { role, generation, leader, commit: self.commit, last: self.log.last() }
     }
 
     fn recovered_state(&self) -> Option<DurableState> {

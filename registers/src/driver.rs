@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{
-    After, Arrival, Clock, Effects, Frame, LogStorage, Message as _, MessageError, NodeId, Outgoing,
-    PeerConnection, Room, SendError, StorageError, StoreId, Time, Timer, Transport,
+    After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId, Outgoing,
+    PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport, TransportEvent,
 };
 use node::{WritePipeline, caught};
 use paxos::register::{Answer, Asked, Body, Change, ChangeId, Ending, Message, Registers, RequestId};
@@ -58,7 +58,7 @@ pub(crate) struct Driver<L, T> {
     writes: WritePipeline<Message>,
     scratch: BytesMut,
     /// The log's free space in this round.
-    room: Room,
+    room: DiskSpace,
     /// Warnings that were logged, and would be repeated with every retry.
     warned: BTreeSet<String>,
     status: Arc<DriverStatus>,
@@ -94,7 +94,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             asked: 0,
             writes: WritePipeline::default(),
             scratch: BytesMut::new(),
-            room: Room::Ample,
+            room: DiskSpace::Ample,
             warned: BTreeSet::new(),
             status,
         }
@@ -152,8 +152,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         for _ in 0..intake {
             let Poll::Ready(arrival) = self.transport.poll_arrival(cx) else { break };
             match arrival {
-                Arrival::Frame { from, frame } => self.frame(now, from, frame),
-                Arrival::Refused { reason, .. } => {
+                TransportEvent::Frame { from, frame } => self.frame(now, from, frame),
+                TransportEvent::Refused { reason, .. } => {
                     tracing::warn!(node = self.node.0, "{reason}");
                     self.publish_connections();
                 }
@@ -186,7 +186,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     fn request(&mut self, now: Time, call: Call) {
         let Call { key, id, again, change, answer } = call;
         self.look_for_room(); // it may have changed since the round began
-        if self.room != Room::Ample {
+        if self.room != DiskSpace::Ample {
             // A repeated change may have taken effect the first time.
             let error = if again { RegisterError::Unknown } else { RegisterError::StorageFull };
             return drop(answer.send(Err(error))); // the client may be gone
@@ -200,7 +200,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     fn frame(&mut self, now: Time, from: NodeId, frame: Frame) {
         match open(frame.head) {
             // Counts as lost: its entry would have no room, and every later write would wait behind it.
-            Ok((_, message)) if self.room == Room::Spent && leads_to_an_entry(&message.body) => {}
+            Ok((_, message)) if self.room == DiskSpace::Spent && leads_to_an_entry(&message.body) => {}
             Ok((store, message)) => self.core.message(now, (from, store), message, &mut self.effects),
             Err(error) => self.warn_once(format!("node {from} sent an invalid frame: {error}")),
         }

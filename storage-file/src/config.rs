@@ -21,7 +21,7 @@ options! {
         /// The length of a segment. Large segments are begun less often; small ones free their space sooner after a compaction. A batch
         /// that is larger extends its segment.
         segment_bytes: u64 = [64 MiB] in [8 KiB ..= 64 GiB],
-        /// How many segments the groups of [`FileLogs`](crate::FileLogs) fill before the oldest is freed. A group with entries in it has
+        /// How many segments the groups of [`SharedFileLog`](crate::SharedFileLog) fill before the oldest is freed. A group with entries in it has
         /// them copied forward if they are few, and is asked for a snapshot otherwise. More segments mean fewer snapshots, and a slower start.
         shared_segments_max: u64 = [8] in [2 ..= 65536],
         /// Do all file work in the polling thread: for a simulator, which needs the same operations in the same order in each run.

@@ -1,5 +1,5 @@
 //! A durable log in a folder: a segmented write-ahead log with the hard state in the same stream, and snapshots beside
-//! it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage); [`FileLogs`] keeps the logs of many groups in the same files.
+//! it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage); [`SharedFileLog`] keeps the logs of many groups in the same files.
 //!
 //! ```
 //! use consensus_api::{
@@ -150,10 +150,14 @@ mod writer;
 mod writer_thread;
 
 pub use config::FileLogConfig;
-pub use groups::{FileLogs, GroupLog};
+pub use groups::{GroupLog, SharedFileLog};
 pub use log::{FileLog, FileLogOptions};
 pub use reader::FileReader;
 pub use snapshots::FileSnapshots;
 #[allow(deprecated, reason = "the former name")]
 pub use validation::Confirmed;
 pub use validation::RecoveryMode;
+
+#[doc(hidden)]
+#[deprecated(note = "use `SharedFileLog`")]
+pub type FileLogs = SharedFileLog;

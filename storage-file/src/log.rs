@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Batch, Identity, LogStorage, Op, Recovered, Room, SnapshotStorage, StorageError, WriteSeq, record,
+    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, SnapshotStorage, StorageError, WriteSeq, record,
 };
 
 use crate::attach;
@@ -231,9 +231,9 @@ impl LogStorage for FileLog {
         self.resources.shared.poll(cx)
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         let room = self.resources.shared.room();
-        if room != Room::Ample {
+        if room != DiskSpace::Ample {
             // The writer may have fallen asleep before the disk was found full, and no batch comes while requests are refused.
             self.queue.wake_for_deadline();
         }

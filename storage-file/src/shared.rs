@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{GroupId, Room, StorageError, WriteSeq};
+use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
 use crate::logs::Logs;
 use crate::operation::Seed;
@@ -37,11 +37,11 @@ struct Progress {
 }
 
 impl Progress {
-    const fn room(&self) -> Room {
+    const fn room(&self) -> DiskSpace {
         match (self.is_full, self.is_ending) {
-            (false, _) => Room::Ample,
-            (true, false) => Room::Scarce,
-            (true, true) => Room::Spent,
+            (false, _) => DiskSpace::Ample,
+            (true, false) => DiskSpace::Scarce,
+            (true, true) => DiskSpace::Spent,
         }
     }
 
@@ -136,7 +136,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> DiskSpace {
         lock(&self.progress).room()
     }
 

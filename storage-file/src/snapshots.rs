@@ -26,7 +26,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Delivery, Identity, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
+    Identity, IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError, StoreId,
 };
 
@@ -89,8 +89,8 @@ fn finished(folder: &dyn Folder) -> io::Result<Vec<u64>> {
     Ok(indices)
 }
 
-fn name_arriving(delivery: &Delivery) -> String {
-    let Delivery { mark, store, len } = delivery;
+fn name_arriving(delivery: &IncomingSnapshot) -> String {
+    let IncomingSnapshot { mark, store, len } = delivery;
     format!("{:016x}.{:032x}.{len:016x}{ARRIVING}", mark.index.0, store.0)
 }
 
@@ -184,7 +184,7 @@ impl SnapshotStorage for FileSnapshots {
         .await
     }
 
-    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let name_new = name_arriving(delivery);
         let (delivery, recycled) = (delivery.clone(), self.recycled.clone());
         self.write(move |folder| {

@@ -64,7 +64,7 @@ fn assert_ended_by(status: &Status, words: &str) {
 
 pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>() {
     let of_the_log = [Part::LogWrite, Part::LogDurable];
-    let others = [Part::Send, Part::Arrival, Part::Clock, Part::Timer, Part::Engine];
+    let others = [Part::Send, Part::TransportEvent, Part::Clock, Part::Timer, Part::Engine];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
         let (network, fuses) = (LocalNetwork::new(), [(); 3].map(|()| Fuse::default()));
         let nodes = three_fused::<E>(&network, &fuses, &Options::default());

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorate::{
-    ApplyOn, Engine, Error, FileLog, FileLogConfig, FileLogs, GroupId, Host, HostConfig, Index, LocalNetwork,
-    MemoryLog, MemoryLogs, Node, NodeConfig, ReadLevel, RecoveryMode, StartError, Tcp,
+    ApplyOn, Engine, Error, FileLog, FileLogConfig, GroupId, Host, HostConfig, Index, LocalNetwork,
+    MemoryLog, Node, NodeConfig, ReadLevel, RecoveryMode, SharedFileLog, SharedMemoryLog, StartError, Tcp,
 };
 use tests::sum::Sum;
 use tests::wait_while;
@@ -22,7 +22,7 @@ fn quick() -> NodeConfig {
 }
 
 fn local_host<E: Engine>(network: &LocalNetwork, id: u64, config: HostConfig) -> Host<E> {
-    let host = Host::builder("shop", id).storage(MemoryLogs::new()).transport(network.transport(id));
+    let host = Host::builder("shop", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
     host.engine::<E>().config(config).group_config(quick()).start().unwrap()
 }
 
@@ -36,7 +36,7 @@ async fn real_hosts<E: Engine>(folder: &Path) -> Vec<Host<E>> {
     let peers: Vec<_> =
         IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
     let host = |(id, listener): (u64, quorate::TcpListener)| {
-        let logs = FileLogs::open(folder.join(id.to_string())).unwrap();
+        let logs = SharedFileLog::open(folder.join(id.to_string())).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
         host.engine::<E>().group_config(quick()).start().unwrap()
     };
@@ -144,7 +144,7 @@ pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine
     let start = || {
         let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
         let host =
-            Host::builder("shop", 1).storage(FileLogs::open_with_config(folder.path(), config).unwrap());
+            Host::builder("shop", 1).storage(SharedFileLog::open_with_config(folder.path(), config).unwrap());
         host.transport(LocalNetwork::new().transport(1)).engine::<E>().group_config(quick()).start().unwrap()
     };
     let host = start();
@@ -257,7 +257,7 @@ pub(crate) async fn a_host_refuses_with_the_remedy<E: Engine>() {
 
 pub(crate) async fn a_host_ends_with_its_groups_and_frees_its_folder<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Host::builder("shop", 1).storage(FileLogs::open(folder.path()).unwrap()).engine::<E>();
+    let host = Host::builder("shop", 1).storage(SharedFileLog::open(folder.path()).unwrap()).engine::<E>();
     let host = host.transport(LocalNetwork::new().transport(1)).start().unwrap();
     let node = host.group(0, [1], Sum(0)).start().unwrap();
     drop(host);

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate::{
-    ClusterId, Engine, Error, FileLog, Host, LocalNetwork, MemoryLog, MemoryLogs, NewCluster, Node, NodeId,
-    Options, Payload, SessionAnswer, SessionId, SessionOp, StateMachine, UnsafeRecovery, restore_backup,
+    ClusterId, Engine, Error, FileLog, Host, LocalNetwork, MemoryLog, NewCluster, Node, NodeId, Options,
+    Payload, SessionAnswer, SessionId, SessionOp, SharedMemoryLog, StateMachine, UnsafeRecovery,
+    restore_backup,
 };
 use tests::nodes::local_node;
 use tests::{stop, wait_while};
@@ -97,7 +98,8 @@ pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: 
 pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reused<E: Engine>() {
     let network = LocalNetwork::new();
     let hosts: [Host<E>; 2] = [1, 2].map(|id| {
-        let host = Host::builder("tenants", id).storage(MemoryLogs::new()).transport(network.transport(id));
+        let host =
+            Host::builder("tenants", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
         host.engine::<E>().start().unwrap()
     });
     let create = || hosts[0].group(7, [1], Ledger::default()).start().unwrap();

@@ -129,7 +129,7 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
     for incarnation in 0..2 {
         let builder = lone_node("forgetful", Forgetful::default());
         // Builds for development do so of themselves.
-        let builder = if cfg!(debug_assertions) { builder } else { builder.proofread_snapshots() };
+        let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
         let log = FileLog::open_with(dir.path(), SHORT_SEGMENTS).unwrap();
         let node = builder.storage(log).engine::<E>();
         let node = node.options(Options { compaction: eager, ..Options::default() }).start().unwrap();

@@ -1,7 +1,7 @@
 //! New nodes over TCP that were given the address of one member only.
 
 use futures::future::try_join_all;
-use quorate::{Engine, MemoryLog, Node, Reach, Status, Tcp, TcpListener};
+use quorate::{ConnectionState, Engine, MemoryLog, Node, Status, Tcp, TcpListener};
 
 use crate::ledger::{Ledger, number};
 
@@ -28,7 +28,7 @@ pub(crate) async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>
     initial_members[0].add_learner(4, peers[3].1.clone()).await.unwrap();
     initial_members[0].promote(4).await.unwrap();
     let is_met = |status: &Status| {
-        let open = status.connections.iter().filter(|peer| peer.reach == Reach::Open && peer.calls);
+        let open = status.connections.iter().filter(|peer| peer.reach == ConnectionState::Open && peer.calls);
         open.count() == 3
     };
     newcomer.watch().wait_for(is_met).await.unwrap();

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::{
-    Arrival, Batch, Capabilities, Clock, Delivery, Effects, Engine, EngineName, Event, Frame, Identity, Lane,
-    LogStorage, LogSummary, LogTime, Membership, NodeId, PeerProgress, Recovered, Room, SendError, Setup,
-    SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, Standing, StartError, StorageError,
-    SystemClock, Time, Timer, Transport, TransportError, WriteSeq,
+    Batch, Capabilities, Clock, DiskSpace, Effects, Engine, EngineName, EngineStatus, Event, Frame, Identity,
+    IncomingSnapshot, Lane, LogStorage, LogSummary, LogTime, Membership, NodeId, PeerProgress, Recovered,
+    SendError, Setup, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StartError,
+    StorageError, SystemClock, Time, Timer, Transport, TransportError, TransportEvent, WriteSeq,
 };
 
 /// Which part is to panic from now on.
@@ -21,7 +21,7 @@ pub(crate) enum Part {
     LogWrite = 1,
     LogDurable,
     Send,
-    Arrival,
+    TransportEvent,
     Clock,
     Timer,
     /// Whatever is done to a snapshot.
@@ -100,7 +100,7 @@ impl<L: LogStorage> LogStorage for Fused<L> {
         self.0.poll_durable(cx)
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.0.room()
     }
 
@@ -121,7 +121,7 @@ impl SnapshotStorage for Fused<Box<dyn SnapshotStorage>> {
         Ok(Box::new(Fused(self.0.begin(mark).await?, self.1.clone())))
     }
 
-    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.1.reaches(Part::SnapshotReceived);
         self.1.reaches_snapshots().await;
         Ok(Box::new(Fused(self.0.receive(delivery).await?, self.1.clone())))
@@ -188,11 +188,11 @@ impl<T: Transport> Transport for Fused<T> {
         if goes_nowhere { Ok(()) } else { self.0.send(to, lane, frame) }
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
-        self.1.reaches(Part::Arrival);
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
+        self.1.reaches(Part::TransportEvent);
         match self.1.lost.swap(0, Ordering::SeqCst) {
             0 => self.0.poll_arrival(cx),
-            lost => Poll::Ready(Arrival::Unreachable(NodeId(lost))),
+            lost => Poll::Ready(TransportEvent::Unreachable(NodeId(lost))),
         }
     }
 
@@ -263,7 +263,7 @@ impl<E: Engine> Engine for Fused<E> {
         self.0.has_news()
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> EngineStatus {
         self.0.standing()
     }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
 use quorate::{
-    Batch, FileLog, Identity, LocalNetwork, LogStorage, MemoryLog, MemoryReader, Recovered, Room, StartError,
-    StorageError, SystemClock, WriteSeq,
+    Batch, DiskSpace, FileLog, Identity, LocalNetwork, LogStorage, MemoryLog, MemoryReader, Recovered,
+    StartError, StorageError, SystemClock, WriteSeq,
 };
 use tests::{imagined::Imagined, watched::Watched};
 
@@ -96,8 +96,8 @@ impl LogStorage for Told {
         self.log.poll_durable(cx)
     }
 
-    fn room(&self) -> Room {
-        if self.does.load(Ordering::Relaxed) == IS_FULL { Room::Scarce } else { Room::Ample }
+    fn room(&self) -> DiskSpace {
+        if self.does.load(Ordering::Relaxed) == IS_FULL { DiskSpace::Scarce } else { DiskSpace::Ample }
     }
 
     fn reader(&self) -> MemoryReader {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate::{Engine, FileLogConfig, FileLogs, Host, LocalNetwork, Node, RecoveryMode};
+use quorate::{Engine, FileLogConfig, Host, LocalNetwork, Node, RecoveryMode, SharedFileLog};
 use tests::sum::Sum;
 use tests::wait_while;
 
@@ -28,7 +28,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     let start = |id: u64, name: &str| {
         // The storage cannot tell an image of a whole disk from the original.
         let config = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
-        let logs = FileLogs::open_with_config(directory.path().join(name), config).unwrap();
+        let logs = SharedFileLog::open_with_config(directory.path().join(name), config).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(network.transport(id));
         let host = host.engine::<E>().start().unwrap();
         let node = host.group(7, IDS, Sum(0)).start().unwrap();

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use consensus_api::StorageError;
 use storage_file::faulty::{Failure, FaultPlan, Operation};
 use storage_file::simulated::{Faults, SimulatedDisk};
-use storage_file::{FileLogConfig, FileLogs};
+use storage_file::{FileLogConfig, SharedFileLog};
 use testkit::Random;
 use testkit::hosts::{Disk, DiskFault};
 
@@ -31,10 +31,10 @@ impl Files {
 }
 
 impl Disk for Files {
-    type Storage = FileLogs;
+    type Storage = SharedFileLog;
 
-    fn open(&mut self) -> Result<FileLogs, StorageError> {
-        FileLogs::open_in(self.plan.over(self.disk.folder("/logs")), self.config)
+    fn open(&mut self) -> Result<SharedFileLog, StorageError> {
+        SharedFileLog::open_in(self.plan.over(self.disk.folder("/logs")), self.config)
     }
 
     fn let_power_fail_after(&mut self, operations: u64) {

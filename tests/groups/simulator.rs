@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Arrival, Batch, Clock, ClusterName, EngineName, Entry, Frame, Generation, GroupId, GroupStorage,
-    Identity, Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, WriteSeq,
+    Batch, Clock, ClusterName, EngineName, Entry, Frame, Generation, GroupId, GroupStorage, Identity,
+    Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, TransportEvent, WriteSeq,
 };
-use storage_file::{FileLogs, GroupLog};
+use storage_file::{GroupLog, SharedFileLog};
 use testkit::hosts::{Boot, BootError, Fault, Setup, SimulatedTransport, Simulation, WALL_START, Weather};
 
 use crate::files::Files;
@@ -20,14 +20,14 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 struct Probe {
     transport: Arc<Mutex<SimulatedTransport>>,
-    arrivals: Arc<Mutex<Vec<Arrival>>>,
+    arrivals: Arc<Mutex<Vec<TransportEvent>>>,
     log: Arc<Mutex<GroupLog>>,
     /// The last entry of its log when it started.
     found: Index,
 }
 
 impl Probe {
-    fn start(Boot { process, mut storage, mut transport }: Boot<FileLogs>) -> Result<Self, BootError> {
+    fn start(Boot { process, mut storage, mut transport }: Boot<SharedFileLog>) -> Result<Self, BootError> {
         let identity = Identity {
             cluster: ClusterName::new("probes").unwrap(),
             node: process.id(),
@@ -65,8 +65,9 @@ impl Probe {
 
     fn received(&self) -> Vec<u8> {
         let arrivals = std::mem::take(&mut *self.arrivals.lock().unwrap());
-        let number =
-            |arrival| if let Arrival::Frame { frame, .. } = arrival { Some(frame.head[0]) } else { None };
+        let number = |arrival| {
+            if let TransportEvent::Frame { frame, .. } = arrival { Some(frame.head[0]) } else { None }
+        };
         arrivals.into_iter().filter_map(number).collect()
     }
 
@@ -112,7 +113,8 @@ fn a_cut_has_one_direction_and_its_sender_is_told() {
     sim.cut(1, 2);
     assert!(exchange(&mut sim, 1, 2).is_empty());
     sim.run_for(10 * SECOND);
-    let (connected, unreachable) = (Arrival::Connected(NodeId(2)), Arrival::Unreachable(NodeId(2)));
+    let (connected, unreachable) =
+        (TransportEvent::Connected(NodeId(2)), TransportEvent::Unreachable(NodeId(2)));
     assert!(sender.arrivals.lock().unwrap().ends_with(&[connected.clone(), unreachable]));
     assert_eq!(exchange(&mut sim, 2, 1).len(), 100);
     sim.heal();

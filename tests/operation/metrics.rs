@@ -11,7 +11,7 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use quorate::{ApplyOn, Host, LocalNetwork, MemoryLogs, Options};
+use quorate::{ApplyOn, Host, LocalNetwork, Options, SharedMemoryLog};
 use tests::nodes::{lone_node, three_nodes};
 use tests::selected;
 use tests::{imagined::Imagined, stop, sum::Sum};
@@ -136,7 +136,7 @@ async fn on_a_host_each_group_counts_for_itself() {
     let recorder = DebuggingRecorder::new();
     let _recorder = set_default_local_recorder(&recorder);
     let host =
-        Host::builder("shop", 1).storage(MemoryLogs::new()).transport(LocalNetwork::new().transport(1));
+        Host::builder("shop", 1).storage(SharedMemoryLog::new()).transport(LocalNetwork::new().transport(1));
     let host = host.engine::<selected::Selected>().start().unwrap();
     let [seven, _eight] = [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
     seven.propose(1).await.unwrap();

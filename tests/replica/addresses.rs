@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, AdminRequest};
-use quorate::{Engine, EntryKind, Frame, Index, LogTime, Membership, NodeId, PeerConnection, Reach, Time};
+use quorate::{
+    ConnectionState, Engine, EntryKind, Frame, Index, LogTime, Membership, NodeId, PeerConnection, Time,
+};
 
 use crate::pair::kind;
 use crate::trio::Trio;
@@ -35,7 +37,7 @@ pub(crate) fn a_new_node_asks_members_of_its_version_for_the_others<E: Engine>()
     trio.start_fourth(false);
     carry_on(&mut trio, 1);
     let (address, calls, refusal) = ("two:7000".into(), true, None);
-    let two = PeerConnection { peer: NodeId(2), address, reach: Reach::Open, calls, refusal };
+    let two = PeerConnection { peer: NodeId(2), address, reach: ConnectionState::Open, calls, refusal };
     trio.replica_mut(4).connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
     for at in [2, 10, 20] {
         assert_eq!(carry_on(&mut trio, at).0, [VERSION], "{}: as long as it hears nothing", E::NAME);
@@ -65,7 +67,7 @@ fn meet<E: Engine>(trio: &mut Trio<E>, at: Places) {
         let others = (1..=3).filter(|other| *other != id).map(|other| PeerConnection {
             peer: NodeId(other),
             address: at[other as usize - 1].into(),
-            reach: Reach::Open,
+            reach: ConnectionState::Open,
             calls: true,
             refusal: None,
         });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use node::Options;
-use quorate::{CompactionPolicy, Engine, Index, Room};
+use quorate::{CompactionPolicy, DiskSpace, Engine, Index};
 
 use super::trio::{STEP, Trio};
 
@@ -47,7 +47,7 @@ pub(crate) fn what_is_kept_for_one_that_is_behind_goes_once_it_is_not_or_the_dis
         let kept = |trio: &Trio<E>| trio.disk(at).entries(Index(u64::MAX)).count();
         assert!(kept(&trio) >= 80, "{}: {} are kept", E::NAME, kept(&trio));
         if is_full {
-            trio.replica_mut(at).set_room(Room::Scarce);
+            trio.replica_mut(at).set_room(DiskSpace::Scarce);
             trio.pass(STEP);
         } else {
             trio.pass(Duration::from_secs(60));

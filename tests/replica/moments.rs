@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::ApplyWork;
-use quorate::{Engine, Error, Index, LogTime, NodeId, Op, Role, Room, Time};
+use quorate::{DiskSpace, Engine, Error, Index, LogTime, NodeId, Op, Role, Time};
 
 use crate::pair::{Pair, mark, member};
 
@@ -142,7 +142,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.leader.standing().last;
-    pair.leader.set_room(Room::Scarce);
+    pair.leader.set_room(DiskSpace::Scarce);
     pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
     pair.follower.propose(pair.now, Bytes::from_static(b"there"), 3);
     pair.hold_back(|pair| pair.run(8), NodeId(2), OF_THE_ENGINE);
@@ -150,7 +150,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
     assert!(!Error::StorageFull.may_have_happened());
     assert_eq!(pair.leader.standing().last, before, "nothing new is in the log");
     assert!(pair.leader.stopped().is_none());
-    pair.leader.set_room(Room::Ample);
+    pair.leader.set_room(DiskSpace::Ample);
     // Until the offer of leadership has lapsed nothing is proposed.
     pair.pass(Duration::from_secs(2));
     let resumed = pair.leader.standing().last;
@@ -165,7 +165,7 @@ pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.follower.standing().last;
-    pair.leader.set_room(Room::Scarce);
+    pair.leader.set_room(DiskSpace::Scarce);
     pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
     pair.follower.propose(pair.now, Bytes::from_static(b"there"), 3);
     pair.run(20);

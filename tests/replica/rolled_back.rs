@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Arrival, Engine, Frame, LogTime, NodeId};
+use quorate::{Engine, Frame, LogTime, NodeId, TransportEvent};
 
 use crate::pair::kind;
 use crate::trio::{STEP, Trio};
@@ -30,7 +30,7 @@ fn assert_detected<E: Engine>(trio: &Trio<E>, node: u64, witness: u64) {
 
 fn reconnect<E: Engine>(trio: &mut Trio<E>, node: u64, peer: u64) {
     let now = trio.now;
-    trio.replica_mut(node).arrival(now, LogTime::ZERO, Arrival::Connected(NodeId(peer)));
+    trio.replica_mut(node).arrival(now, LogTime::ZERO, TransportEvent::Connected(NodeId(peer)));
 }
 
 pub(crate) fn follower_that_lost_acknowledged_entries_stops_and_is_not_counted<E: Engine>() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Engine, NodeId, Role, Room};
+use quorate::{DiskSpace, Engine, NodeId, Role};
 
 use crate::pair::Pair;
 use crate::trio::Trio;
@@ -13,13 +13,13 @@ pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.follower.standing().last;
-    pair.follower.set_room(Room::Spent);
+    pair.follower.set_room(DiskSpace::Spent);
     pair.leader.propose(pair.now, Bytes::from_static(b"meanwhile"), 2);
     pair.pass(Duration::from_secs(5));
     let standing = pair.follower.standing();
     assert_eq!((standing.role, standing.leader, standing.last), (Role::Follower, Some(NodeId(1)), before));
     assert_eq!(pair.leader.standing().last, before.next());
-    pair.follower.set_room(Room::Scarce);
+    pair.follower.set_room(DiskSpace::Scarce);
     pair.pass(Duration::from_secs(1));
     assert_eq!(pair.follower.standing().last, before.next());
 }
@@ -28,7 +28,7 @@ pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following
 pub(crate) fn a_member_without_disk_space_does_not_keep_the_others_from_leading<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     let full = leader % 3 + 1;
-    trio.replica_mut(full).set_room(Room::Spent);
+    trio.replica_mut(full).set_room(DiskSpace::Spent);
     // More than the window of a leader of Multi-Paxos.
     for _ in 0..1100 {
         trio.propose(leader, 2);

@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Options, Outputs, Replica, Start};
 use quorate::{
-    Arrival, ClusterName, Engine, Entry, Frame, Identity, Incarnation, Index, LogTime, Membership, NodeId,
-    Recovered, SnapshotMark, StoreId, Time,
+    ClusterName, Engine, Entry, Frame, Identity, Incarnation, Index, LogTime, Membership, NodeId, Recovered,
+    SnapshotMark, StoreId, Time, TransportEvent,
 };
 use testkit::protocol::EngineDisk;
 
@@ -92,7 +92,7 @@ impl<E: Engine> SteppedReplica<E> {
     }
 
     pub(crate) fn receive(&mut self, now: Time, from: NodeId, frame: Frame) {
-        self.replica.arrival(now, LogTime::ZERO, Arrival::Frame { from, frame });
+        self.replica.arrival(now, LogTime::ZERO, TransportEvent::Frame { from, frame });
     }
 
     /// Does the state machine's work, and adds the tickets of the commands that it answers.

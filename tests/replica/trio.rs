@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use node::{Action, AdminRequest, Options, OutgoingFrame};
 use quorate::{
-    Arrival, Engine, Error, Frame, Incarnation, Lane, LogTime, Membership, NodeId, SessionOp, StoreId, Time,
+    Engine, Error, Frame, Incarnation, Lane, LogTime, Membership, NodeId, SessionOp, StoreId, Time,
+    TransportEvent,
 };
 use testkit::protocol::voters;
 
@@ -162,7 +163,7 @@ impl<E: Engine> Trio<E> {
     /// The transport of this node reports a lost connection to a peer.
     pub(crate) fn lose(&mut self, id: u64, peer: u64) {
         let now = self.now;
-        self.replica_mut(id).arrival(now, LogTime::ZERO, Arrival::Unreachable(NodeId(peer)));
+        self.replica_mut(id).arrival(now, LogTime::ZERO, TransportEvent::Unreachable(NodeId(peer)));
     }
 
     /// The disk of this node does nothing; those of the others do.
@@ -213,7 +214,11 @@ impl<E: Engine> Trio<E> {
     #[cfg(feature = "raft")]
     pub(crate) fn meet_one_that_waits(&mut self, id: u64) {
         self.start_fourth(false);
-        self.members.get_mut(&id).unwrap().arrival(self.now, LogTime::ZERO, Arrival::Connected(NodeId(4)));
+        self.members.get_mut(&id).unwrap().arrival(
+            self.now,
+            LogTime::ZERO,
+            TransportEvent::Connected(NodeId(4)),
+        );
     }
 
     pub(crate) fn propose(&mut self, id: u64, command: u8) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus_api::{Arrival, Frame, Lane, NodeId};
+use consensus_api::{Frame, Lane, NodeId, TransportEvent};
 use credentials::Socket;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -206,7 +206,7 @@ impl Dialer {
             } else {
                 info!(%peer, %address, "connected");
             }
-            self.registry.inbox.notice(Arrival::Connected(peer));
+            self.registry.inbox.notice(TransportEvent::Connected(peer));
         }
     }
 
@@ -227,7 +227,7 @@ impl Dialer {
         }
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");
-            self.registry.inbox.notice(Arrival::Unreachable(peer));
+            self.registry.inbox.notice(TransportEvent::Unreachable(peer));
         } else {
             debug!(%peer, address, reason = %close_reason, "still unreachable");
         }

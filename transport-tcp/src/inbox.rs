@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
-use consensus_api::{Arrival, Frame, NodeId};
+use consensus_api::{Frame, NodeId, TransportEvent};
 use tokio::sync::Notify;
 
 use crate::hello::Purpose;
@@ -34,13 +34,13 @@ struct Waiting {
 /// An arrival, and the budget that it counts against.
 #[derive(Debug)]
 pub(crate) struct Item {
-    arrival: Arrival,
+    arrival: TransportEvent,
     burden: Option<(Arc<Budget>, usize)>,
 }
 
 impl Item {
     /// Returns the arrival and frees its budget, so that its reader can continue.
-    pub(crate) fn release(self) -> Arrival {
+    pub(crate) fn release(self) -> TransportEvent {
         if let Some((budget, bytes)) = self.burden {
             budget.give_back(bytes);
         }
@@ -50,7 +50,7 @@ impl Item {
 
 impl Inbox {
     /// Queues an arrival that is no frame.
-    pub(crate) fn notice(&self, arrival: Arrival) {
+    pub(crate) fn notice(&self, arrival: TransportEvent) {
         Self::add(self.waiting(), [Item { arrival, burden: None }]);
     }
 
@@ -133,7 +133,7 @@ impl InboxSender {
             let bytes = ITEM_COST_BYTES + frame.len();
             self.budget.held.fetch_add(bytes, Ordering::Relaxed);
             Item {
-                arrival: Arrival::Frame { from: self.from, frame },
+                arrival: TransportEvent::Frame { from: self.from, frame },
                 burden: Some((Arc::clone(&self.budget), bytes)),
             }
         });

@@ -38,12 +38,12 @@
 //! reason is logged. `docs/wire-format.md` specifies every byte.
 //!
 //! **Handshake.** Both sides state their cluster, node, engine, store, incarnation and protocol versions. If these do not fit, the
-//! accepting node refuses with a reason. Both nodes report it once as [`Arrival::Refused`](consensus_api::Arrival::Refused), and then at
+//! accepting node refuses with a reason. Both nodes report it once as [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused), and then at
 //! growing intervals while it continues. The dialling node retries with backoff. [`Transport::peers`](consensus_api::Transport::peers)
 //! shows the state of each connection.
 //!
 //! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node gets
-//! [`Arrival::Unreachable`](consensus_api::Arrival::Unreachable). Until [`Arrival::Connected`](consensus_api::Arrival::Connected) frames
+//! [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected) frames
 //! to that peer are refused, because they would be stale when delivered. The loss of a bulk connection is not reported: the node requests
 //! again what it carried. A new connection delivers nothing before its predecessor is revoked. A connection on which even pings are not
 //! answered is closed.

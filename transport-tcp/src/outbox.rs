@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use consensus_api::{Frame, Lane, Reach, SendError};
+use consensus_api::{ConnectionState, Frame, Lane, SendError};
 use tokio::sync::Notify;
 
 use crate::config::TcpConfig;
@@ -31,7 +31,7 @@ struct Waiting {
     ping: bool,
     /// Until the first attempt has ended, frames are queued. While the peer is unreachable they are refused, because they would arrive
     /// stale.
-    reach: Reach,
+    reach: ConnectionState,
     /// The largest frame that the peer accepts.
     frame_bytes_max: usize,
 }
@@ -53,7 +53,7 @@ impl Outbox {
         let waiting = Waiting {
             lanes: Default::default(),
             ping: false,
-            reach: Reach::Untried,
+            reach: ConnectionState::Untried,
             frame_bytes_max: MESSAGE_BYTES_MAX,
         };
         Self {
@@ -68,13 +68,13 @@ impl Outbox {
     }
 
     /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait for an answer to it. The node may still
-    /// think the peer reachable, because it received a frame after [`Arrival::Unreachable`](consensus_api::Arrival::Unreachable).
+    /// think the peer reachable, because it received a frame after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
     pub(crate) fn try_push(&self, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let mut waiting = self.waiting();
         if frame.len() > waiting.frame_bytes_max {
             return Err(SendError::TooLarge);
         }
-        if waiting.reach == Reach::Closed {
+        if waiting.reach == ConnectionState::Closed {
             return Err(SendError::Unreachable);
         }
         let queue = &mut waiting.lanes[lane as usize];
@@ -128,7 +128,7 @@ impl Outbox {
     /// The peer is reachable and accepts frames up to this size. Queued frames stay, unless they are too large.
     pub(crate) fn open(&self, frame_bytes_max: usize) {
         let mut waiting = self.waiting();
-        waiting.reach = Reach::Open;
+        waiting.reach = ConnectionState::Open;
         waiting.frame_bytes_max = frame_bytes_max;
         for queue in &mut waiting.lanes {
             queue.frames.retain(|frame| frame.len() <= frame_bytes_max);
@@ -144,12 +144,12 @@ impl Outbox {
 
     /// Drops all queued frames and refuses new ones until [`open`](Self::open). Returns whether the outbox was not closed before.
     pub(crate) fn close(&self) -> bool {
-        let before = std::mem::replace(&mut self.waiting().reach, Reach::Closed);
+        let before = std::mem::replace(&mut self.waiting().reach, ConnectionState::Closed);
         self.clear();
-        before != Reach::Closed
+        before != ConnectionState::Closed
     }
 
-    pub(crate) fn reach(&self) -> Reach {
+    pub(crate) fn reach(&self) -> ConnectionState {
         self.waiting().reach
     }
 

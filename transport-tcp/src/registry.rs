@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use consensus_api::{Arrival, Identity, Incarnation, NodeId, PeerRefusal, StoreId};
+use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
@@ -208,7 +208,7 @@ impl Registry {
             return;
         };
         debug!(%peer, reason, withheld, "refused"); // the node logs it
-        self.inbox.notice(Arrival::Refused { peer: Some(peer), reason: reason.to_owned() });
+        self.inbox.notice(TransportEvent::Refused { peer: Some(peer), reason: reason.to_owned() });
     }
 
     /// A caller was dropped before it sent a hello. Logged per address and cause, at growing intervals.
@@ -239,7 +239,7 @@ impl Registry {
             return;
         };
         debug!(%address, reason, withheld, "refused"); // the node logs it
-        self.inbox.notice(Arrival::Refused { peer: None, reason });
+        self.inbox.notice(TransportEvent::Refused { peer: None, reason });
     }
 
     /// A connection of a peer had to be closed. Logged at growing intervals.

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Address, Arrival, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
-    TransportError,
+    Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
+    TransportEvent,
 };
 use credentials::Secret;
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -200,7 +200,7 @@ impl Transport for Tcp {
         }
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         if self.arrived.is_empty() {
             self.inbox.take(&mut self.arrived, cx);
         }

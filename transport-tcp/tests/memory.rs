@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Arrival, ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
+    ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport, TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -41,7 +41,7 @@ fn attach(listener: Listener, node: u64, peers: [(u64, std::net::SocketAddr); 2]
 async fn next_frame(tcp: &mut Tcp) -> Frame {
     loop {
         let next = timeout(PATIENCE, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("something arrives");
-        if let Arrival::Frame { frame, .. } = next {
+        if let TransportEvent::Frame { frame, .. } = next {
             return frame;
         }
     }

@@ -19,8 +19,8 @@ use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{
-    ClusterId, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusal,
-    PeerRefusalKind, Reach, Role, StoreId,
+    ClusterId, ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
+    PeerProgress, PeerRefusal, PeerRefusalKind, Role, StoreId,
 };
 use node::{Removal, Status, StoreRefusal};
 
@@ -29,8 +29,11 @@ use crate::wire::WireError;
 
 pub(super) const ROLES: [Role; 5] =
     [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
-const REACHES: [(Reach, &str); 3] =
-    [(Reach::Untried, "untried"), (Reach::Open, "open"), (Reach::Closed, "closed")];
+const REACHES: [(ConnectionState, &str); 3] = [
+    (ConnectionState::Untried, "untried"),
+    (ConnectionState::Open, "open"),
+    (ConnectionState::Closed, "closed"),
+];
 /// Their position is their number on the wire. New ones are added at the end.
 const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::Other,
@@ -124,8 +127,10 @@ fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
     let connections = get_list(from, |from| {
         let (peer, address, reach) =
             (NodeId(from.try_get_u64_le()?), get_text(from)?.into(), get_text(from)?);
-        let reach =
-            REACHES.iter().find(|(_, name)| *name == reach).map_or(Reach::Untried, |(reach, _)| *reach);
+        let reach = REACHES
+            .iter()
+            .find(|(_, name)| *name == reach)
+            .map_or(ConnectionState::Untried, |(reach, _)| *reach);
         let calls = from.try_get_u8()? != 0;
         let refusal = get_option(from, |from| {
             let kind = KINDS.get(usize::from(from.try_get_u8()?)).copied();
@@ -261,7 +266,10 @@ mod tests {
                 inflight_bytes: 300,
                 needs_snapshot: true,
             }],
-            connections: vec![connection(2, Reach::Open, None), connection(3, Reach::Closed, Some(refusal))],
+            connections: vec![
+                connection(2, ConnectionState::Open, None),
+                connection(3, ConnectionState::Closed, Some(refusal)),
+            ],
             refused_stores: vec![StoreRefusal { node: NodeId(3), known: StoreId(1), found: StoreId(2) }],
             removed: Some(Removal { at: Index(8), told_by: Some(NodeId(2)) }),
             notes: vec!["a warning".to_owned()],

@@ -15,7 +15,7 @@ use serde::de::{
 };
 
 use super::notes::{Notes, Variants};
-use super::{DEPTH_MAX, Form, Part};
+use super::{DEPTH_MAX, Part, PayloadSchema};
 
 /// The budget of questions for one type.
 const QUESTIONS_MAX: u32 = 100_000;
@@ -23,10 +23,10 @@ const QUESTIONS_MAX: u32 = 100_000;
 const PARTS_MAX: u32 = 5_000;
 
 /// Deserializes values of the type until its form is known.
-pub(super) fn record<T: DeserializeOwned>() -> Form {
+pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
     // If the user's code panicked at a value, it would end the process.
     if cfg!(panic = "abort") {
-        return Form::default();
+        return PayloadSchema::default();
     }
     let mut notes = Notes { left: QUESTIONS_MAX, ..Notes::default() };
     loop {
@@ -41,7 +41,7 @@ pub(super) fn record<T: DeserializeOwned>() -> Form {
         // The user's code runs here, and may panic at made-up values.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
         if notes.left == 0 {
-            return Form::default();
+            return PayloadSchema::default();
         }
         if std::mem::take(&mut notes.is_miscounted) {
             // Starts again, now that the number of variants is known.
@@ -53,8 +53,8 @@ pub(super) fn record<T: DeserializeOwned>() -> Form {
             notes.give_up(target);
         }
     }
-    let form = Form { rules: notes.rules };
-    if form.is_known() { form } else { Form::default() }
+    let form = PayloadSchema { rules: notes.rules };
+    if form.is_known() { form } else { PayloadSchema::default() }
 }
 
 /// The position in the type that is being deserialized.

@@ -16,12 +16,12 @@ macro_rules! form_of {
         #[derive(Deserialize)]
         #[allow(dead_code, reason = "only its form counts")]
         $($definition)+
-        Form::of::<Command>()
+        PayloadSchema::of::<Command>()
     }};
 }
 
 /// How much `first` reads of `second`, and the reverse.
-fn reads(first: &Form, second: &Form) -> [Reads; 2] {
+fn reads(first: &PayloadSchema, second: &PayloadSchema) -> [Reads; 2] {
     [first.reads(second), second.reads(first)]
 }
 
@@ -50,7 +50,7 @@ fn what_is_the_same_in_bytes_is_the_same() {
         }
     );
     assert_eq!(first, renamed);
-    assert_eq!((Form::decode(&first.encode()), first.digest()), (renamed.clone(), renamed.digest()));
+    assert_eq!((PayloadSchema::decode(&first.encode()), first.digest()), (renamed.clone(), renamed.digest()));
 }
 
 #[test]
@@ -136,8 +136,8 @@ mod inner {
 #[test]
 fn each_variant_of_an_enum_inside_a_command_counts() {
     use inner::{Command, First, More, Other};
-    let (first, more) = (Form::of::<Command<First>>(), Form::of::<Command<More>>());
-    assert_eq!(reads(&first, &Form::of::<Command<Other>>()), [Reads::Nothing; 2]);
+    let (first, more) = (PayloadSchema::of::<Command<First>>(), PayloadSchema::of::<Command<More>>());
+    assert_eq!(reads(&first, &PayloadSchema::of::<Command<Other>>()), [Reads::Nothing; 2]);
     assert_eq!(reads(&first, &more), [Reads::KnownVariants, Reads::All]);
     let jobs = |urgency| vec![("a".to_owned(), None), ("b".to_owned(), Some(urgency))];
     let bytes = |urgency| postcard::to_allocvec(&Command::Add { jobs: jobs(urgency), at: 300 }).unwrap();
@@ -172,16 +172,21 @@ fn a_form_that_cannot_be_compared_is_unknown_from_there_on() {
     );
     let other = |wide: bool| {
         let set = if wide { Part::U64 } else { Part::U8 };
-        Form { rules: vec![vec![vec![Part::Enum(1)]], vec![vec![], vec![set, Part::Text], vec![Part::U64]]] }
+        PayloadSchema {
+            rules: vec![vec![vec![Part::Enum(1)]], vec![vec![], vec![set, Part::Text], vec![Part::U64]]],
+        }
     };
     assert_eq!(reads(&open, &other(false)), [Reads::All; 2]);
     assert_eq!(reads(&open, &other(true)), [Reads::Nothing; 2]);
     assert!(open.knows(&[1, 0, 99, 99]) && !open.knows(&[3]));
-    assert_eq!(Form::of::<Untagged>(), Form::default());
-    assert_eq!(Form::of::<Panics>(), Form::default());
-    assert_eq!(reads(&open, &Form::default()), [Reads::All; 2]);
-    assert!(Form::default().knows(&[1, 2, 3]));
-    assert_eq!((Form::default().digest(), Form::decode(&[1, 1, 1, 99])), (0, Form::default()));
+    assert_eq!(PayloadSchema::of::<Untagged>(), PayloadSchema::default());
+    assert_eq!(PayloadSchema::of::<Panics>(), PayloadSchema::default());
+    assert_eq!(reads(&open, &PayloadSchema::default()), [Reads::All; 2]);
+    assert!(PayloadSchema::default().knows(&[1, 2, 3]));
+    assert_eq!(
+        (PayloadSchema::default().digest(), PayloadSchema::decode(&[1, 1, 1, 99])),
+        (0, PayloadSchema::default())
+    );
 }
 
 #[derive(Serialize, Deserialize)]
@@ -215,13 +220,13 @@ enum Sum {
 fn every_type_comes_to_an_end() {
     let tree = |name: &str, below| Tree { name: name.to_owned(), below, next: None };
     let deep = tree("a", vec![tree("b", vec![tree("c", vec![])])]);
-    assert!(Form::of::<Tree>().is_known());
-    assert!(Form::of::<Tree>().knows(&postcard::to_allocvec(&deep).unwrap()));
-    assert_eq!(Form::of::<[[[u64; 32]; 32]; 32]>(), Form::default());
-    assert!(Form::of::<(NonZeroU32, char)>().is_known());
-    assert_eq!(Form::of::<Endless>().rules[1], [[Part::Enum(1), Part::Unknown]]);
-    assert_eq!(Form::of::<Sum>().rules[1].len(), 5);
-    assert!(!Form::of::<Sum>().rules.concat().concat().contains(&Part::Unknown));
+    assert!(PayloadSchema::of::<Tree>().is_known());
+    assert!(PayloadSchema::of::<Tree>().knows(&postcard::to_allocvec(&deep).unwrap()));
+    assert_eq!(PayloadSchema::of::<[[[u64; 32]; 32]; 32]>(), PayloadSchema::default());
+    assert!(PayloadSchema::of::<(NonZeroU32, char)>().is_known());
+    assert_eq!(PayloadSchema::of::<Endless>().rules[1], [[Part::Enum(1), Part::Unknown]]);
+    assert_eq!(PayloadSchema::of::<Sum>().rules[1].len(), 5);
+    assert!(!PayloadSchema::of::<Sum>().rules.concat().concat().contains(&Part::Unknown));
 }
 
 fn sums() -> impl Strategy<Value = Sum> {
@@ -242,7 +247,7 @@ fn sums() -> impl Strategy<Value = Sum> {
 proptest! {
     #[test]
     fn a_form_goes_past_each_of_its_own_values(sum in sums(), then in any::<u8>()) {
-        let form = Form { rules: Form::of::<Sum>().rules };
+        let form = PayloadSchema { rules: PayloadSchema::of::<Sum>().rules };
         let bytes = postcard::to_allocvec(&(sum, then)).unwrap();
         let mut rest = &bytes[..];
         prop_assert!(form.skip_rule(0, 0, &mut rest, 0).is_ok());
@@ -252,8 +257,8 @@ proptest! {
     /// Forms and commands of other members are arbitrary bytes from the network.
     #[test]
     fn no_bytes_do_harm(form in vec(0_u8..24, 0..200), value in vec(any::<u8>(), 0..200)) {
-        let form: Form = Form::decode(&form);
-        let sums = Form::of::<Sum>();
+        let form: PayloadSchema = PayloadSchema::decode(&form);
+        let sums = PayloadSchema::of::<Sum>();
         let _ = (form.knows(&value), sums.knows(&value), reads(&form, &sums), form.is_known());
     }
 }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use quorate::engine::Prng;
-use quorate::{FileLogs, Host, LocalNetwork, Raft};
+use quorate::{Host, LocalNetwork, Raft, SharedFileLog};
 use quorate_partitions::Partitions;
 use quorate_transactions::{Error, Table, Tablet};
 use tokio::runtime::Runtime;
@@ -84,7 +84,7 @@ fn start(
 ) -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _entered = runtime.enter();
-    let logs = FileLogs::open(folder.join(id.to_string()))?;
+    let logs = SharedFileLog::open(folder.join(id.to_string()))?;
     let host =
         Host::builder("bank", id).storage(logs).transport(network.transport(id)).engine::<Raft>().start()?;
     let table = Table::new(Partitions::<Tablet>::open(&host).hosts(MEMBERS).by_hash(16).start()?)?;

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate::{AdminClient, Error, Membership, NodeId, Reach, Role};
+use quorate::{AdminClient, ConnectionState, Error, Membership, NodeId, Role};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -76,7 +76,7 @@ async fn out_of_reach(admin: &AdminClient) -> Vec<NodeId> {
     let leader = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
     let leader = leader.filter(|status| status.role == Role::Leader).max_by_key(|status| status.generation);
     let peers = leader.iter().flat_map(|status| &status.connections);
-    peers.filter(|peer| peer.reach == Reach::Closed).map(|peer| peer.peer).collect()
+    peers.filter(|peer| peer.reach == ConnectionState::Closed).map(|peer| peer.peer).collect()
 }
 
 /// What to ask before a removal, if afterwards the next failure stops the cluster.

@@ -1,7 +1,7 @@
 //! The service Cluster: the members and their addresses.
 
 use coordination::Done;
-use quorate::{Address, Error, Membership, NodeId, Reach, ReadLevel};
+use quorate::{Address, ConnectionState, Error, Membership, NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::maintenance::refused_or;
@@ -175,8 +175,9 @@ impl Member {
         }
         let Ok(told) = self.read(LOCAL, |state| state.members.clone()).await else { return };
         let waits = |id: &NodeId| told.get(id).is_some_and(|told| told.awaits_vote && !told.name.is_empty());
-        let is_there =
-            |id: &NodeId| status.connections.iter().any(|peer| peer.peer == *id && peer.reach == Reach::Open);
+        let is_there = |id: &NodeId| {
+            status.connections.iter().any(|peer| peer.peer == *id && peer.reach == ConnectionState::Open)
+        };
         for id in learners.iter().copied().filter(|id| waits(id) && is_there(id)) {
             if let Err(error) = self.node().promote(id).await {
                 tracing::warn!("member {:x} does not get its vote yet: {error}", id.0);

@@ -17,7 +17,7 @@ use crate::busy_poll::BusyPoll;
 use crate::config::ServerConfig;
 use crate::passwords::Passwords;
 use crate::queue::{Contender, Contenders};
-use crate::standing::{self, Standing};
+use crate::standing::{self, Availability};
 use crate::state::{Command, Feeds, State};
 use crate::status;
 use crate::tally::Tally;
@@ -54,7 +54,7 @@ struct Shared {
     token_lifetime: Duration,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<Availability>,
     contenders: Contenders,
     /// This member knows that leases count measured time.
     measures_time: AtomicBool,
@@ -154,7 +154,7 @@ impl Member {
         &self.shared.status
     }
 
-    pub(crate) fn standing(&self) -> watch::Receiver<Standing> {
+    pub(crate) fn standing(&self) -> watch::Receiver<Availability> {
         self.shared.standing.clone()
     }
 

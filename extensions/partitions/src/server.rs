@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Frame, GroupId, NodeId, Payload};
+use consensus_api::{Frame, GroupId, NodeId, Payload, TransportEvent};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -61,8 +61,8 @@ impl<S: Partition> Server<S> {
         }
     }
 
-    fn take(&mut self, arrival: Arrival) {
-        let (Arrival::Frame { from, frame }, Some(life)) = (arrival, self.site.exchange.life()) else {
+    fn take(&mut self, arrival: TransportEvent) {
+        let (TransportEvent::Frame { from, frame }, Some(life)) = (arrival, self.site.exchange.life()) else {
             return;
         };
         match Head::of(&frame) {

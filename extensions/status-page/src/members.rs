@@ -1,6 +1,6 @@
 //! [`Member`]: the state of each member of a cluster, as far as one of them knows.
 
-use consensus_api::{NodeId, Reach, Role};
+use consensus_api::{ConnectionState, NodeId, Role};
 use node::Status;
 use serde::Serialize;
 
@@ -69,9 +69,9 @@ impl Member {
             role: role(id, status).as_str(),
             connection: match connection.map(|connection| connection.reach) {
                 _ if is_own => Connection::Own,
-                Some(Reach::Open) => Connection::Open,
-                Some(Reach::Closed) => Connection::Closed,
-                Some(Reach::Untried) => Connection::Untried,
+                Some(ConnectionState::Open) => Connection::Open,
+                Some(ConnectionState::Closed) => Connection::Closed,
+                Some(ConnectionState::Untried) => Connection::Untried,
                 None => Connection::Unknown,
             },
             matched_index: matched,

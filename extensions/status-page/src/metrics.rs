@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use consensus_api::{Reach, Role};
+use consensus_api::{ConnectionState, Role};
 use node::Status;
 
 use crate::config::{MetricsText, StatusPageConfig};
@@ -32,7 +32,7 @@ pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) 
     let connected = status
         .connections
         .iter()
-        .map(|connection| (of_peer(connection.peer), u64::from(connection.reach == Reach::Open)));
+        .map(|connection| (of_peer(connection.peer), u64::from(connection.reach == ConnectionState::Open)));
     family(
         &mut text,
         "quorate_peer_connected",

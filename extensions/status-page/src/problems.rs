@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, PeerConnection, PeerRefusalKind, Reach, Role, StoreId};
+use consensus_api::{ConnectionState, NodeId, PeerConnection, PeerRefusalKind, Role, StoreId};
 use node::Status;
 use serde::Serialize;
 
@@ -76,7 +76,7 @@ pub fn problems(
     }
     let members = &status.membership;
     for peer in &status.connections {
-        if peer.reach == Reach::Closed && members.contains(peer.peer) {
+        if peer.reach == ConnectionState::Closed && members.contains(peer.peer) {
             // Without a leader no member can be moved or removed.
             let is_led = status.leader.is_some() && status.role != Role::Peer;
             // A peer that refuses a duplicate process is healthy.
@@ -138,7 +138,7 @@ mod tests {
     /// The remedies of node 3, whose leader is unreachable for this reason.
     fn remedies(kind: PeerRefusalKind) -> Vec<String> {
         let refusal = Some(PeerRefusal { kind, reason: "a reason".into() });
-        let (peer, reach) = (NodeId(1), Reach::Closed);
+        let (peer, reach) = (NodeId(1), ConnectionState::Closed);
         let status = Status {
             node: NodeId(3),
             engine: EngineName("raft"),

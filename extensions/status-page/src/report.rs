@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, NodeId, PeerConnection, Reach, Role};
+use consensus_api::{ClusterId, ConnectionState, NodeId, PeerConnection, Role};
 use node::Status;
 use serde::Serialize;
 
@@ -94,7 +94,9 @@ impl Report {
 /// there is no majority.
 fn failures_tolerated(status: &Status) -> Option<usize> {
     let is_open = |id: &&NodeId| {
-        let open = |connection: &PeerConnection| connection.peer == **id && connection.reach == Reach::Open;
+        let open = |connection: &PeerConnection| {
+            connection.peer == **id && connection.reach == ConnectionState::Open
+        };
         **id == status.node || status.connections.iter().any(open)
     };
     let members = &status.membership;

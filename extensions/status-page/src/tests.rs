@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::{
-    EngineName, Error, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress, PeerRefusal,
-    PeerRefusalKind, Reach, Role,
+    ConnectionState, EngineName, Error, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
+    PeerRefusal, PeerRefusalKind, Role,
 };
 use node::Status;
 use tokio::runtime::Runtime;
@@ -57,7 +57,7 @@ fn any_port() -> SocketAddr {
     ([127, 0, 0, 1], 0).into()
 }
 
-fn connection(peer: u64, reach: Reach, refusal: Option<&str>) -> PeerConnection {
+fn connection(peer: u64, reach: ConnectionState, refusal: Option<&str>) -> PeerConnection {
     let refusal =
         refusal.map(|reason| PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason: reason.into() });
     let address = format!("10.0.0.{peer}:7000").into();
@@ -83,7 +83,10 @@ fn leader() -> Status {
         snapshot: Index(100_000),
         membership: Membership::of_voters([1, 2, 3].map(NodeId)).unwrap(),
         peers: vec![progress(2, 184_220), progress(3, 184_220)],
-        connections: vec![connection(2, Reach::Open, None), connection(3, Reach::Open, None)],
+        connections: vec![
+            connection(2, ConnectionState::Open, None),
+            connection(3, ConnectionState::Open, None),
+        ],
         refused_stores: Vec::new(),
         removed: None,
         notes: Vec::new(),
@@ -95,14 +98,17 @@ fn leader() -> Status {
 fn leader_without_node_3() -> Status {
     let reason =
         "node 3 does not answer at 10.0.0.3:7000: connection refused; start it there, or correct its address";
-    let connections = vec![connection(2, Reach::Open, None), connection(3, Reach::Closed, Some(reason))];
+    let connections = vec![
+        connection(2, ConnectionState::Open, None),
+        connection(3, ConnectionState::Closed, Some(reason)),
+    ];
     let peers = vec![progress(2, 184_218), progress(3, 171_004)];
     Status { connections, peers, notes: vec![reason.to_owned()], ..leader() }
 }
 
 /// A follower that is alone.
 fn without_leader() -> Status {
-    let closed = |peer| connection(peer, Reach::Closed, Some("connection refused"));
+    let closed = |peer| connection(peer, ConnectionState::Closed, Some("connection refused"));
     let (role, connections) = (Role::Candidate, vec![closed(2), closed(3)]);
     Status { role, leader: None, connections, peers: Vec::new(), ..leader() }
 }

@@ -1,4 +1,4 @@
-//! What a transaction costs beside a write: three hosts in this process, each with `FileLogs` and TCP.
+//! What a transaction costs beside a write: three hosts in this process, each with `SharedFileLog` and TCP.
 //!
 //! The write puts the same key and value into a partitioned map without transactions, on three other hosts. The least that a write can
 //! cost is measured too: a number is added in a group without partitions.
@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
-use quorate::{ApplyContext, FileLogs, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Host, Node, Queryable, Raft, SharedFileLog, StateMachine, Tcp, snapshot_with_serde,
+};
 use quorate_partitions::{Partition, Partitions, Span};
 use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};
@@ -168,7 +170,7 @@ async fn hosts(folder: &Path) -> Result<Vec<Host<Raft>>> {
         HOSTS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
     let mut hosts = Vec::new();
     for (id, listener) in HOSTS.into_iter().zip(listeners) {
-        let host = Host::builder("bench", id).storage(FileLogs::open(folder.join(id.to_string()))?);
+        let host = Host::builder("bench", id).storage(SharedFileLog::open(folder.join(id.to_string()))?);
         hosts.push(host.transport(listener.with_peers(id, &peers[..])).engine::<Raft>().start()?);
     }
     Ok(hosts)

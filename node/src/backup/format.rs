@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{ClusterName, Form, Index, LogTime, Membership};
+use consensus_api::{ClusterName, Index, LogTime, Membership, PayloadSchema};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backup::{BackupError, BackupInfo};
@@ -41,7 +41,7 @@ pub(crate) struct BackupWriter<W> {
 
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Writes all that comes before the state.
-    pub(crate) async fn begin(to: W, info: &BackupInfo, commands: &Form) -> io::Result<Self> {
+    pub(crate) async fn begin(to: W, info: &BackupInfo, commands: &PayloadSchema) -> io::Result<Self> {
         let described = describe(info, commands);
         let mut preamble = BytesMut::with_capacity(PREAMBLE_BYTES);
         preamble.put_slice(MAGIC);
@@ -95,7 +95,7 @@ pub(crate) struct BackupReader<R> {
     /// Its checksum is known once the last chunk was read.
     pub(crate) info: BackupInfo,
     /// The form of the service's commands.
-    pub(crate) commands: Form,
+    pub(crate) commands: PayloadSchema,
     /// Bytes of the state that are still to come.
     left: u64,
 }
@@ -187,7 +187,7 @@ impl<R: AsyncRead + Unpin> Checked<R> {
 }
 
 /// The description, as `docs/log-format.md` has it.
-fn describe(info: &BackupInfo, commands: &Form) -> Bytes {
+fn describe(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     let BackupInfo { cluster, engine, service, index, log_time, taken_at, .. } = info;
     let mut out = BytesMut::new();
     for number in [index.0, log_time.0, taken_at.0, info.state_bytes] {
@@ -205,7 +205,7 @@ fn describe(info: &BackupInfo, commands: &Form) -> Bytes {
 }
 
 /// Reads it back. Later versions may append to it. `None` if it is none.
-fn read_description(mut from: Bytes) -> Option<(BackupInfo, Form)> {
+fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let from = &mut from;
     let mut number = || from.try_get_u64_le().ok();
     let (index, log_time, taken_at) = (Index(number()?), LogTime(number()?), LogTime(number()?));
@@ -214,7 +214,7 @@ fn read_description(mut from: Bytes) -> Option<(BackupInfo, Form)> {
     let cluster = ClusterName::new(&text(from)?)?;
     let (engine, service) = (text(from)?, text(from)?);
     let membership = Membership::decode(&part(from)?).ok()?;
-    let commands = Form::decode(&part(from)?);
+    let commands = PayloadSchema::decode(&part(from)?);
     let checksum = 0;
     let info = BackupInfo {
         cluster,

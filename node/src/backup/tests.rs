@@ -1,6 +1,6 @@
 //! Tests of the bytes of a backup: whatever was changed is refused, and named.
 
-use consensus_api::{Form, NodeId, Prng};
+use consensus_api::{NodeId, PayloadSchema, Prng};
 use futures::FutureExt;
 
 use super::format::{BackupWriter, CHUNK_BYTES};
@@ -24,7 +24,7 @@ fn info(state_bytes: u64) -> BackupInfo {
 fn write(info: &BackupInfo, state: &[u8]) -> (Vec<u8>, u32) {
     let mut file = Vec::new();
     let written = async {
-        let mut writer = BackupWriter::begin(&mut file, info, &Form::of::<(u64, String)>()).await?;
+        let mut writer = BackupWriter::begin(&mut file, info, &PayloadSchema::of::<(u64, String)>()).await?;
         for piece in state.chunks(300_000) {
             writer.append(piece).await?;
         }
@@ -58,7 +58,7 @@ fn a_backup_is_read_as_it_was_written() {
         while let Some(chunk) = reader.chunk().now_or_never().unwrap().unwrap() {
             read.extend_from_slice(&chunk);
         }
-        assert!(read == state && reader.commands == Form::of::<(u64, String)>());
+        assert!(read == state && reader.commands == PayloadSchema::of::<(u64, String)>());
     }
 }
 

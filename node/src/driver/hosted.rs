@@ -1,6 +1,6 @@
 //! The parts of a driver's round that apply only to a group of a host.
 
-use consensus_api::{Arrival, Engine, LogStorage, StateMachine, Time, Transport};
+use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport, TransportEvent};
 
 use crate::driver::Driver;
 use crate::groups::tenancy::Tenancy;
@@ -9,7 +9,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Passes the host's notices and host heartbeats to the replica.
     pub(super) fn take_notices(&mut self, now: Time) {
         let Some(tenancy) = &mut self.tenancy else { return };
-        let has_frames = self.inputs.arrivals.iter().any(|arrival| matches!(arrival, Arrival::Frame { .. }));
+        let has_frames =
+            self.inputs.arrivals.iter().any(|arrival| matches!(arrival, TransportEvent::Frame { .. }));
         if tenancy.before_events(&mut self.replica, now, has_frames) {
             self.begin_to_stop(now);
         }

@@ -4,7 +4,9 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{Arrival, Entry, Error, LogStorage, StateMachine, StorageError, Transport, WriteSeq};
+use consensus_api::{
+    Entry, Error, LogStorage, StateMachine, StorageError, Transport, TransportEvent, WriteSeq,
+};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -35,7 +37,7 @@ pub(crate) struct Inputs<S: StateMachine> {
     pub(crate) requests: Vec<Request<S>>,
     /// Every handle is gone, so no more requests can come.
     pub(crate) abandoned: bool,
-    pub(crate) arrivals: Vec<Arrival>,
+    pub(crate) arrivals: Vec<TransportEvent>,
     pub(crate) feedback: Vec<Feedback>,
     pub(crate) loaded: Vec<(Load, Result<Vec<Entry>, StorageError>)>,
     pub(crate) chunk_reports: Vec<ChunkReport>,

@@ -24,7 +24,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use consensus_api::{
-    Arrival, Clock, Engine, Error, Index, LogStorage, LogTime, Room, StateMachine, Time, Transport,
+    Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, StateMachine, Time, Transport,
+    TransportEvent,
 };
 use futures::channel::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -164,7 +165,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.timer.wakes(task);
         }
         // A log without a thread of its own checks for free space when it is polled.
-        if self.log.room() != Room::Ample {
+        if self.log.room() != DiskSpace::Ample {
             self.inputs.expect_log();
         }
     }
@@ -172,7 +173,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Polls all event sources. Returns whether there are new events.
     fn collect(&mut self, takes_requests: bool) -> bool {
         // A log has something to report only while it writes or waits for free space.
-        let log = (self.replica.is_writing() || self.log.room() != Room::Ample).then_some(&mut self.log);
+        let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample).then_some(&mut self.log);
         // Backpressure: not every engine waits for this node's disk before it sends more. Frames stay with the transport, which has a budget.
         let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
         self.inputs.poll(takes_requests, transport, log)
@@ -267,7 +268,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         let mut has_connection_changed = false;
         for arrival in self.inputs.arrivals.drain(..) {
-            if let Arrival::Frame { frame, .. } = &arrival {
+            if let TransportEvent::Frame { frame, .. } = &arrival {
                 self.meter.received(frame.len());
             } else {
                 has_connection_changed = true;

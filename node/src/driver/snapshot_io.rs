@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use consensus_api::{
-    Delivery, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
+    IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
 };
 use futures::channel::mpsc::{self, UnboundedReceiver};
@@ -66,7 +66,7 @@ pub(crate) struct Chunks {
 }
 
 struct Receiving {
-    delivery: Delivery,
+    delivery: IncomingSnapshot,
     writer: Box<dyn SnapshotWriter>,
 }
 
@@ -147,7 +147,7 @@ impl Chunks {
         let ChunkWrite { from, store, chunk } = write;
         let Chunk { mark, total, offset, bytes } = chunk;
         let index = mark.index;
-        let delivery = Delivery { mark, store, len: total };
+        let delivery = IncomingSnapshot { mark, store, len: total };
         let known = self.receiving.remove(&from).filter(|receiving| receiving.delivery == delivery);
         let mut receiving = match known {
             Some(receiving) => receiving,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Generation, Index, NodeId, PeerConnection, Role, Standing, Time, Transport};
+use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport};
 use tokio::sync::watch;
 
 use crate::cluster_version::Upgrade;
@@ -29,7 +29,7 @@ struct StatusChannel {
 /// The parts of a status that are compared to see whether it has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Published {
-    standing: Standing,
+    standing: EngineStatus,
     applied: Index,
     snapshot: Index,
     notes: u64,

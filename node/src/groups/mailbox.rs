@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Generation, GroupId, NodeId, Time};
+use consensus_api::{Generation, GroupId, NodeId, Time, TransportEvent};
 
 use crate::panics::lock;
 
@@ -54,7 +54,7 @@ pub(crate) struct Mailbox {
 
 #[derive(Default, Debug)]
 struct Mail {
-    arrivals: VecDeque<Arrival>,
+    arrivals: VecDeque<TransportEvent>,
     bytes: usize,
     waker: Option<Waker>,
     /// It has been woken since it last found the mailbox empty.
@@ -69,24 +69,25 @@ struct Mail {
     is_queued: bool,
 }
 
-fn cost(arrival: &Arrival) -> usize {
-    size_of::<Arrival>() + if let Arrival::Frame { frame, .. } = arrival { frame.len() } else { 0 }
+fn cost(arrival: &TransportEvent) -> usize {
+    size_of::<TransportEvent>()
+        + if let TransportEvent::Frame { frame, .. } = arrival { frame.len() } else { 0 }
 }
 
 impl Mailbox {
     /// Queues an arrival, if there is room. A replica that rests has nothing under way, and needs no news of connections. `all_bytes` counts
     /// for the whole host.
-    pub(crate) fn deliver(&self, mut arrival: Arrival, all_bytes: &AtomicUsize) {
+    pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
         let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
         let has_room = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
-        let is_needed =
-            mail.resting.is_none() || !matches!(arrival, Arrival::Connected(_) | Arrival::Unreachable(_));
+        let is_needed = mail.resting.is_none()
+            || !matches!(arrival, TransportEvent::Connected(_) | TransportEvent::Unreachable(_));
         if !is_needed || !has_room && mail.bytes + bytes > BYTES_MIN {
             return;
         }
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
         mail.bytes += bytes;
-        if let Arrival::Frame { frame, .. } = &mut arrival
+        if let TransportEvent::Frame { frame, .. } = &mut arrival
             && mail.arrivals.len() >= SLICES_MAX
         {
             frame.head = Bytes::copy_from_slice(&frame.head);
@@ -97,7 +98,7 @@ impl Mailbox {
         }
     }
 
-    pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<Arrival> {
+    pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<TransportEvent> {
         let mut mail = lock(&self.mail);
         let Some(arrival) = mail.arrivals.pop_front() else {
             mail.wakes(cx);

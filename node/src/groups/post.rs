@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Arrival, Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
-    TransportError,
+    Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
+    TransportEvent,
 };
 
 use crate::groups::bundle::OVERHEAD_BYTES;
@@ -89,7 +89,7 @@ impl Transport for Post {
         peer.outbox.push(self.group, lane, frame)
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         self.mailbox.poll(cx, &self.exchange.counts.mail_bytes)
     }
 

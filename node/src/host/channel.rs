@@ -4,7 +4,7 @@ use std::fmt;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Arrival, Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError,
+    Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError, TransportEvent,
 };
 
 use crate::groups::mailbox::Mailbox;
@@ -44,7 +44,7 @@ impl Transport for HostChannel {
         post.send(to, lane, frame)
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         self.0.0.poll_arrival(cx)
     }
 

@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use consensus_api::{
-    Batch, EngineName, Entry, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage,
-    Recovered, RecoveredGroups, Room, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, EngineName, Entry, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
+    LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
 pub(super) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
@@ -58,7 +58,7 @@ macro_rules! passed_on {
             self.$field.poll_durable(cx)
         }
 
-        fn room(&self) -> Room {
+        fn room(&self) -> DiskSpace {
             self.$field.room()
         }
 

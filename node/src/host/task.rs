@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Arrival, Frame, GroupId, NodeId, Time};
+use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
 use tokio::sync::{oneshot, watch};
 
@@ -40,7 +40,7 @@ pub(super) struct Task {
     has_waited: bool,
     has_stopped_all: bool,
     /// Buffers.
-    arrivals: Vec<Arrival>,
+    arrivals: Vec<TransportEvent>,
     consequences: Vec<Consequence>,
     _running: watch::Sender<()>,
 }
@@ -133,17 +133,17 @@ impl Task {
         let first = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
-                Arrival::Frame { from, frame } if bundle::is_bundle(frame) => {
+                TransportEvent::Frame { from, frame } if bundle::is_bundle(frame) => {
                     self.unbundle(now, *from, frame.clone(), &mailboxes);
                     continue;
                 }
-                Arrival::Frame { from, .. } if !self.answers(*from) => {
+                TransportEvent::Frame { from, .. } if !self.answers(*from) => {
                     first.iter().for_each(|first| first.leave(Notices::WAKE));
                 }
-                Arrival::Connected(peer) | Arrival::Unreachable(peer) => {
+                TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.tell_of_connection(*peer, &arrival, &mailboxes);
                 }
-                Arrival::Refused { reason, .. } => state.note(reason),
+                TransportEvent::Refused { reason, .. } => state.note(reason),
                 _ => {}
             }
             first.into_iter().for_each(|first| first.deliver(arrival.clone(), bytes));
@@ -157,9 +157,9 @@ impl Task {
     }
 
     /// Tells the groups other than 0 that a peer is unreachable, or connected. If it pulses, they learn the latter once it vouches.
-    fn tell_of_connection(&self, node: NodeId, arrival: &Arrival, mailboxes: &Mailboxes) {
+    fn tell_of_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let exchange = &self.state.exchange;
-        let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, Arrival::Unreachable(_)));
+        let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, TransportEvent::Unreachable(_)));
         let pulses = exchange.settings.rest_after.is_some();
         if peers.link(node).is_none() {
             return;
@@ -176,7 +176,7 @@ impl Task {
         }
     }
 
-    fn tell_others(&self, arrival: &Arrival, mailboxes: &Mailboxes) {
+    fn tell_others(&self, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let bytes = &self.state.exchange.counts.mail_bytes;
         let others = in_order(mailboxes).filter(|(group, _)| *group != GroupId::ZERO);
         others.for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
@@ -194,7 +194,7 @@ impl Task {
                     if !answers {
                         mailbox.leave(Notices::WAKE);
                     }
-                    mailbox.deliver(Arrival::Frame { from, frame }, &exchange.counts.mail_bytes);
+                    mailbox.deliver(TransportEvent::Frame { from, frame }, &exchange.counts.mail_bytes);
                 }
                 Ok(Item::Signal(signal)) if exchange.settings.rest_after.is_some() => {
                     self.hear(now, from, signal, mailboxes);
@@ -239,7 +239,7 @@ impl Task {
                 }
                 Consequence::Vouches => {
                     tracing::info!("the host of node {peer} pulses");
-                    self.tell_others(&Arrival::Connected(peer), mailboxes);
+                    self.tell_others(&TransportEvent::Connected(peer), mailboxes);
                 }
                 Consequence::Silent => tracing::info!(
                     "the host of node {peer} is silent: the groups that it leads elect other leaders"

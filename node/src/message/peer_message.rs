@@ -6,8 +6,8 @@ mod version;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{
-    Form, Frame, Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, ReadId,
-    SnapshotMark, StoreId,
+    Frame, Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, PayloadSchema,
+    ReadId, SnapshotMark, StoreId,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -68,7 +68,7 @@ pub(crate) enum PeerMessage<M> {
     /// The answer: the members, with their addresses.
     Members(Membership),
     /// The form of the sender's commands, for a member whose commands have another, and which has reported its version.
-    Form(Form),
+    PayloadSchema(PayloadSchema),
 }
 
 /// A message that is not the engine's.
@@ -133,7 +133,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Readmit { .. }
             | Self::MembersWanted
             | Self::Members(_)
-            | Self::Form(_)
+            | Self::PayloadSchema(_)
             | Self::GivenState(_)
             | Self::DurableStates { .. }
             | Self::Version { .. } => Lane::Control,
@@ -142,7 +142,7 @@ impl<M: Message> PeerMessage<M> {
 
     /// Whether it only tells of versions or addresses, and so may be taken before the handshake.
     pub(crate) const fn is_discovery(&self) -> bool {
-        matches!(self, Self::Version { .. } | Self::Form(_) | Self::MembersWanted | Self::Members(_))
+        matches!(self, Self::Version { .. } | Self::PayloadSchema(_) | Self::MembersWanted | Self::Members(_))
     }
 
     const fn kind(&self) -> u8 {
@@ -168,7 +168,7 @@ impl<M: Message> PeerMessage<M> {
             Self::Readmit { .. } => 14,
             Self::MembersWanted => 16,
             Self::Members(_) => 17,
-            Self::Form(_) => 18,
+            Self::PayloadSchema(_) => 18,
         }
     }
 
@@ -235,7 +235,7 @@ impl<M: Message> PeerMessage<M> {
             }
             Self::StoreQuery | Self::MembersWanted => {}
             Self::Members(members) => out.put_slice(&members.encode()),
-            Self::Form(form) => out.put_slice(&form.encode()),
+            Self::PayloadSchema(form) => out.put_slice(&form.encode()),
             Self::Clocks(message) => message.encode(out),
             Self::Readmit { lost } => out.put_u128_le(lost.0),
             Self::StoreVerdict { asked, verdict } => {
@@ -331,7 +331,7 @@ impl<M: Message> PeerMessage<M> {
                 let members = Membership::decode(from).map_err(|_| MessageError("not a membership"))?;
                 return Ok(Self::Members(members));
             }
-            18 => return Ok(Self::Form(Form::decode(from))),
+            18 => return Ok(Self::PayloadSchema(PayloadSchema::decode(from))),
             _ => return Err(MessageError("unknown kind")),
         };
         if from.has_remaining() { Err(MessageError("bytes are left over")) } else { Ok(message) }

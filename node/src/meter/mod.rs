@@ -11,13 +11,13 @@ pub(crate) use recording::Meter;
 #[cfg(not(feature = "metrics"))]
 pub(crate) use silent::Meter;
 
-use consensus_api::{Index, Standing};
+use consensus_api::{EngineStatus, Index};
 
 /// The state of a node, as gauges show it.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read by the feature only"))]
 pub(crate) struct Reading {
-    pub(crate) standing: Standing,
+    pub(crate) standing: EngineStatus,
     pub(crate) applied: Index,
     pub(crate) snapshot: Index,
     pub(crate) cached_bytes: usize,

@@ -2,7 +2,7 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Arrival, Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
+    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time, TransportEvent,
 };
 
 use crate::message::attachment::Attachment;
@@ -16,20 +16,20 @@ use crate::replica::requests::forwarding::refuse;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Takes what the transport reports.
-    pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: Arrival) {
+    pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: TransportEvent) {
         (self.cx.now, self.cx.wall) = (now, wall);
-        if let Arrival::Frame { from: peer, .. } | Arrival::Connected(peer) = &arrival {
+        if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival {
             self.requests.forwarding.hears(*peer);
         }
-        if let Arrival::Connected(peer) = &arrival {
+        if let TransportEvent::Connected(peer) = &arrival {
             self.rollback.connected(*peer, &mut self.cx);
         }
         match arrival {
-            Arrival::Frame { from, frame } => self.frame(from, frame),
-            Arrival::Connected(peer) if self.members.bootstrap.is_some() => {
+            TransportEvent::Frame { from, frame } => self.frame(from, frame),
+            TransportEvent::Connected(peer) if self.members.bootstrap.is_some() => {
                 self.members.query_store(peer, &mut self.cx);
             }
-            Arrival::Connected(peer) => {
+            TransportEvent::Connected(peer) => {
                 self.members.versions.meet(now);
                 self.members.before_log.send_checksum(peer, &mut self.cx);
                 if self.members.lacks_handshake(peer, self.engine.membership(), &self.cx) {
@@ -41,7 +41,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.step(Event::Connected(peer));
                 }
             }
-            Arrival::Unreachable(peer) => {
+            TransportEvent::Unreachable(peer) => {
                 self.transfers.sending.is_within_reach(now, peer, false);
                 self.transfers.lose_delegate(peer, &mut self.cx);
                 self.requests.forwarding.lose(peer, &self.cx);
@@ -49,7 +49,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.peers.records.lose(peer);
                 self.step(Event::Unreachable(peer));
             }
-            Arrival::Refused { reason, .. } => self.note(reason),
+            TransportEvent::Refused { reason, .. } => self.note(reason),
             _ => {}
         }
     }
@@ -214,7 +214,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::DurableStates { .. } => self.history_received((from, store), attachment),
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, in_force, cx),
             PeerMessage::Members(members) => self.members.peers.hear(from, &members, in_force, cx),
-            PeerMessage::Form(form) => self.members.versions.forms.learn(self.cx.now, from, form),
+            PeerMessage::PayloadSchema(form) => self.members.versions.forms.learn(self.cx.now, from, form),
             PeerMessage::Version { version, asks, form } => {
                 self.members.version_received(from, (version, form, asks), cx);
             }

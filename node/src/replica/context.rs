@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
-    Capabilities, Generation, Identity, LogTime, Membership, Message, NodeId, Outgoing, ProposalId, Role,
-    Standing, Time,
+    Capabilities, EngineStatus, Generation, Identity, LogTime, Membership, Message, NodeId, Outgoing,
+    ProposalId, Role, Time,
 };
 
 use crate::message::attachment::Attachment;
@@ -32,7 +32,7 @@ pub(crate) struct Context {
     pub(crate) now: Time,
     pub(crate) wall: LogTime,
     /// The engine's standing after its last step, kept here because it is read more often than it changes.
-    pub(crate) standing: Standing,
+    pub(crate) standing: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
     pub(crate) notes: Notes,
@@ -51,7 +51,7 @@ impl Context {
     pub(crate) fn new(
         (identity, origin): (Identity, StoredOrigin),
         options: Arc<NodeConfig>,
-        (can, standing): (Capabilities, Standing),
+        (can, standing): (Capabilities, EngineStatus),
         now: Time,
     ) -> Self {
         let (notes, scratch) = (Notes::default(), BytesMut::new());
@@ -76,7 +76,7 @@ impl Context {
     }
 
     /// The engine has taken a step.
-    pub(crate) fn follow(&mut self, standing: Standing) {
+    pub(crate) fn follow(&mut self, standing: EngineStatus) {
         self.standing = standing;
         if self.led.is_none() && self.leads() {
             self.led = Some(standing.generation);
@@ -169,10 +169,10 @@ pub(crate) mod tests {
         )
     }
 
-    fn led_by(leader: u64, term: u64) -> Standing {
+    fn led_by(leader: u64, term: u64) -> EngineStatus {
         let role = if leader == 1 { Role::Leader } else { Role::Follower };
         let (generation, leader) = (Generation::new(term, NodeId(leader)), Some(NodeId(leader)));
-        Standing { role, generation, leader, commit: Index::ZERO, last: Index::ZERO }
+        EngineStatus { role, generation, leader, commit: Index::ZERO, last: Index::ZERO }
     }
 
     #[test]

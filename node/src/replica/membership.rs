@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Engine, Error, Event, Form, Generation, NodeId, PeerConnection, ProposalId, Time};
+use consensus_api::{
+    Engine, Error, Event, Generation, NodeId, PayloadSchema, PeerConnection, ProposalId, Time,
+};
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
@@ -23,12 +25,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// The form of this node's commands; unknown until it is set.
-    pub fn set_command_form(&mut self, form: Form) {
+    pub fn set_command_form(&mut self, form: PayloadSchema) {
         self.members.versions.forms.set_own(Arc::new(form));
     }
 
     /// Uses the options and the form of commands that other groups of its host have, too.
-    pub(crate) fn share(&mut self, options: Arc<NodeConfig>, form: Arc<Form>) {
+    pub(crate) fn share(&mut self, options: Arc<NodeConfig>, form: Arc<PayloadSchema>) {
         self.cx.options = options;
         self.members.versions.forms.set_own(form);
     }

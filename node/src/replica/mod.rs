@@ -30,7 +30,7 @@ mod view;
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Effects, Engine, Entry, Error, Event, Index, LogTime, Room, Sent, SessionOp, Time, WriteSeq,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time, WriteSeq,
 };
 
 pub use outputs::{
@@ -134,7 +134,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// The driver reports how much room the log has. While it is not ample, whatever is not yet in the log ends as
     /// [`Error::StorageFull`]: it did not take effect.
-    pub fn set_room(&mut self, room: Room) {
+    pub fn set_room(&mut self, room: DiskSpace) {
         self.log.disk_space.set_room(room, &mut self.cx);
     }
 

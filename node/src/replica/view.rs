@@ -1,6 +1,6 @@
 //! What can be seen of a [`Replica`] from outside.
 
-use consensus_api::{Engine, Generation, Identity, Index, LogTime, NodeId, Standing, Time};
+use consensus_api::{Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, Time};
 
 use crate::cluster_version::Upgrade;
 use crate::options::NodeConfig;
@@ -56,7 +56,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// The engine's role, generation, leader and positions in the log.
-    pub const fn standing(&self) -> Standing {
+    pub const fn standing(&self) -> EngineStatus {
         self.cx.standing
     }
 

@@ -192,7 +192,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// Reads snapshots above 8 MiB back too, also in a release build: [`StateMachine::proofread`]. That takes as much time and
     /// memory as a restore, beside the node's work.
     #[must_use]
-    pub fn proofread_snapshots(mut self) -> Self {
+    pub fn verify_snapshots(mut self) -> Self {
         self.proofreads = true;
         self
     }
@@ -202,14 +202,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     pub fn config(mut self, config: NodeConfig) -> Self {
         self.options = config;
         self
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `config`")]
-    #[allow(deprecated, reason = "a released method")]
-    #[must_use]
-    pub fn options(self, options: crate::Options) -> Self {
-        self.config(options.into())
     }
 
     /// Starts the node as a task of the current tokio runtime, of any kind; one with a single thread is fastest on small machines. Returns

@@ -3,7 +3,7 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::{ClusterName, Form, Membership, Payload};
+use consensus_api::{ClusterName, Membership, Payload, PayloadSchema};
 
 use crate::groups::post::Claim;
 use crate::options::NodeConfig;
@@ -31,7 +31,7 @@ impl Hosting {
 pub(crate) struct Interned {
     options: Mutex<Vec<Arc<NodeConfig>>>,
     clusters: Mutex<Vec<(ClusterName, Membership)>>,
-    forms: Mutex<Vec<(TypeId, Arc<Form>)>>,
+    forms: Mutex<Vec<(TypeId, Arc<PayloadSchema>)>>,
 }
 
 impl Interned {
@@ -44,7 +44,7 @@ impl Interned {
         intern(&self.clusters, cluster)
     }
 
-    pub(crate) fn form<C: Payload + 'static>(&self) -> Arc<Form> {
+    pub(crate) fn form<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
         let (mut known, id) = (lock(&self.forms), TypeId::of::<C>());
         let found = known.iter().find(|(known, _)| *known == id).map(|(_, form)| form.clone());
         found.unwrap_or_else(|| {

@@ -1,6 +1,6 @@
 //! The invariants that both engines keep, of one state and of one step.
 
-use consensus_api::{Generation, Index, Laws, Membership, NodeId, TrackedLog, quorum};
+use consensus_api::{Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum};
 
 use crate::acceptor::Acceptor;
 use crate::log::Ballots as _;
@@ -19,7 +19,7 @@ pub(crate) struct ChosenState<'a> {
 
 impl ChosenState<'_> {
     /// Panics unless this state is sound.
-    pub(crate) fn check(&self, laws: &mut Laws) {
+    pub(crate) fn check(&self, laws: &mut Invariants) {
         let Self { log, commit, .. } = *self;
         laws.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
         laws.hold(log.snapshot_index() <= commit, "only what is chosen is in a snapshot");
@@ -34,7 +34,7 @@ impl ChosenState<'_> {
     }
 
     /// Panics unless `after` may follow in one step.
-    pub(crate) fn check_step(&self, after: &Self, laws: &mut Laws) {
+    pub(crate) fn check_step(&self, after: &Self, laws: &mut Invariants) {
         let promised = self.acceptor.promised();
         laws.hold(self.node == after.node, "a member keeps its id");
         laws.hold(promised <= after.acceptor.promised(), "promises only grow");
@@ -65,7 +65,7 @@ impl ChosenState<'_> {
 }
 
 /// Panics unless a quorum of promises and one of acceptances always meet among these voters.
-pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, laws: &mut Laws) {
+pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, laws: &mut Invariants) {
     let voters = membership.voters().len();
     let size = |phase| quorums.size(phase, voters);
     laws.hold(

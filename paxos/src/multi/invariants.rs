@@ -1,7 +1,7 @@
 //! The invariants of Multi-Paxos as asserts, in three forms: of one state, of one step, of a whole cluster. An engine knows the ballots in
 //! its log, not the values; the simulator checks that equal ballots mean equal values.
 
-use consensus_api::{Index, Laws, Membership, ReadQueue};
+use consensus_api::{Index, Invariants, Membership, ReadQueue};
 
 use super::peer::Peer;
 use super::proposer::Leadership;
@@ -20,7 +20,7 @@ impl MultiPaxos {
 
 /// Panics unless this state on its own is sound.
 pub(super) fn check(paxos: &MultiPaxos) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
     paxos.chosen_state().check(&mut laws);
     laws.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
@@ -55,7 +55,7 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     laws.0
 }
 
-fn check_leading(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Laws) {
+fn check_leading(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Invariants) {
     let (log, ballot, commit) = (&paxos.log, leading.ballot, paxos.commit);
     laws.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
     laws.hold(
@@ -108,7 +108,7 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Laws) {
     laws.0 += leading.reads.check(leading.barrier().unwrap_or_default());
 }
 
-fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Laws) {
+fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Invariants) {
     let (phase_one, mut bytes) = (&leading.phase_one, 0);
     for value in phase_one.values() {
         bytes += value.record_len();
@@ -122,7 +122,7 @@ fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Laws) {
     );
 }
 
-fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut Laws) {
+fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut Invariants) {
     laws.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
     laws.0 += peer.window.check(&paxos.limits);
     for (first, last) in peer.acked.ranges() {
@@ -133,7 +133,7 @@ fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut 
 
 /// Panics unless `after` may follow `before` in one step.
 pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut laws);
     laws.hold(before.given_up <= after.given_up, "what is given up stays given up");
     if let (State::Proposing(old), State::Proposing(new)) = (&before.state, &after.state)
@@ -151,7 +151,7 @@ fn chosen_in_step(before: &MultiPaxos, after: &MultiPaxos) -> Vec<Membership> {
     new.filter_map(|entry| Membership::decode(&entry.body).ok()).collect()
 }
 
-fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership], laws: &mut Laws) {
+fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership], laws: &mut Invariants) {
     laws.hold(old.next <= new.next, "a slot is proposed in once per ballot");
     laws.hold(
         old.barrier().is_none() || old.barrier() == new.barrier(),
@@ -174,7 +174,7 @@ fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership],
 
 /// Panics unless these states of one cluster's members may exist together.
 pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
         for other in &members[at + 1..] {
             laws.hold(one.node != other.node, "every member has an id of its own");
@@ -190,7 +190,7 @@ pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
 }
 
 /// Two members with the same chosen prefix agree on the voters of every open slot, unless one of them waits to be added.
-fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, laws: &mut Laws) {
+fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, laws: &mut Invariants) {
     let knows_no_voters = |member: &MultiPaxos| member.configurations.newest().voters().is_empty();
     if one.commit != other.commit || knows_no_voters(one) || knows_no_voters(other) {
         return;
@@ -201,7 +201,7 @@ fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, laws: &mut Laws) {
     }
 }
 
-fn check_votes(leading: &Leadership, member: &MultiPaxos, laws: &mut Laws) {
+fn check_votes(leading: &Leadership, member: &MultiPaxos, laws: &mut Invariants) {
     let Some(peer) = leading.peer(member.node) else { return };
     for (first, last) in peer.acked.ranges() {
         let held = member.log.holds((*first, *last), leading.ballot);
@@ -218,7 +218,12 @@ fn check_votes(leading: &Leadership, member: &MultiPaxos, laws: &mut Laws) {
 }
 
 /// If no member has promised a higher ballot, the proposer of this one has seen all that may be chosen.
-fn check_leader_among(leader: &MultiPaxos, leading: &Leadership, members: &[&MultiPaxos], laws: &mut Laws) {
+fn check_leader_among(
+    leader: &MultiPaxos,
+    leading: &Leadership,
+    members: &[&MultiPaxos],
+    laws: &mut Invariants,
+) {
     let highest = members.iter().all(|member| member.acceptor.promised() <= leading.ballot);
     if !highest || leading.barrier().is_none() {
         return;

@@ -28,9 +28,9 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, Entry, Event, FlowLimits,
-    Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress, Role, Setup,
-    Standing, StartError, Time, TrackedLog,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry, Event,
+    FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress,
+    Role, Setup, StartError, Time, TrackedLog,
 };
 
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
@@ -206,7 +206,7 @@ impl Engine for MultiPaxos {
     }
 
     #[inline]
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> EngineStatus {
         let (role, leader) = match &self.state {
             State::Proposing(leading) if leading.barrier().is_some() => (Role::Leader, Some(self.node)),
             State::Proposing(_) | State::PreElection(_) => (Role::Candidate, None),
@@ -215,7 +215,7 @@ impl Engine for MultiPaxos {
                 (role, following.serving().then_some(self.acceptor.promised().node))
             }
         };
-        Standing {
+        EngineStatus {
             role,
             generation: self.acceptor.promised(),
             leader,
@@ -284,7 +284,7 @@ impl Engine for MultiPaxos {
 
 impl MultiPaxos {
     /// Whether this member knows that the slot's value is chosen. Values may be chosen out of order; only
-    /// [`Standing::commit`] covers all up to a slot.
+    /// [`EngineStatus::commit`] covers all up to a slot.
     pub fn is_chosen(&self, slot: Index) -> bool {
         slot <= self.commit || self.has_quorum_at(slot)
     }

@@ -1,7 +1,7 @@
 //! The invariants of the leaderless log as asserts, in three forms: of one state, of one step, of a whole cluster. An
 //! engine knows the ballots in its log, not the values; the simulator checks that equal ballots mean equal values.
 
-use consensus_api::{Index, Laws};
+use consensus_api::{Index, Invariants};
 
 use super::Paxos;
 use super::proposer::{Attempt, Stage};
@@ -19,7 +19,7 @@ impl Paxos {
 
 /// Panics unless this state on its own is sound.
 pub(super) fn check(paxos: &Paxos) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     let (log, promised) = (&paxos.log, paxos.acceptor.promised());
     paxos.chosen_state().check(&mut laws);
     for slot in paxos.names.keys() {
@@ -40,7 +40,7 @@ pub(super) fn check(paxos: &Paxos) -> u64 {
     laws.0
 }
 
-fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Laws) {
+fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Invariants) {
     let Attempt { ballot, slot, stage } = attempt;
     laws.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
     laws.hold(
@@ -78,7 +78,7 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Laws) {
 
 /// Panics unless `after` may follow `before` in one step.
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut laws);
     let (wanted, still) = (before.wanted.as_ref(), after.wanted.as_ref());
     laws.hold(
@@ -97,7 +97,7 @@ pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
 
 /// Panics unless these states of one cluster's members may exist together.
 pub(super) fn check_cluster(members: &[&Paxos]) -> u64 {
-    let mut laws = Laws::default();
+    let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
         for other in &members[at + 1..] {
             laws.hold(one.node != other.node, "every member has an id of its own");
@@ -112,7 +112,7 @@ pub(super) fn check_cluster(members: &[&Paxos]) -> u64 {
     laws.0
 }
 
-fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Laws) {
+fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Invariants) {
     match &attempt.stage {
         Stage::Preparing(promises) => {
             let counted = promises.iter().any(|promise| promise.voter == member.node);
@@ -135,7 +135,7 @@ fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Laws) {
 }
 
 /// No member proposes in a slot before all below are chosen: so a quorum holds every slot below one with a value.
-fn check_order(members: &[&Paxos], laws: &mut Laws) {
+fn check_order(members: &[&Paxos], laws: &mut Invariants) {
     let last = members.iter().map(|member| member.log.last()).max().unwrap_or_default();
     let Some(touched) = members.iter().find(|member| member.log.last() == last) else { return };
     let complete = touched.membership.voters().iter().all(|id| members.iter().any(|it| it.node == *id));

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use consensus_api::{
-    Capabilities, DurableState, Effects, Engine, EngineName, Entry, Event, FlowLimits, Generation, Index,
-    LogSummary, Membership, NodeId, Outcome, PeerProgress, ProposalId, Refusal, Role, Setup, Standing,
-    StartError, Time, TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event, FlowLimits,
+    Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress, ProposalId, Refusal, Role,
+    Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 pub use messages::{Body, Message, PollRound, Won};
@@ -147,9 +147,9 @@ impl Engine for Paxos {
         self.wanted.is_none() && !is_disk_hung && near(Phase::One) && near(Phase::Two)
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> EngineStatus {
         let role = if self.membership.is_voter(self.node) { Role::Peer } else { Role::Learner };
-        Standing {
+        EngineStatus {
             role,
             generation: NO_BALLOT,
             leader: Some(self.node),

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Arrival, Batch, Clock, Frame, Generation, Identity, Lane, LogStorage, LogSummary, LogTime, Membership,
-    Message as _, NodeId, Op, Prng, Recovered, Room, SendError, StorageError, StoreId, Time, Timer,
-    Transport, TransportError, WriteSeq,
+    Batch, Clock, DiskSpace, Frame, Generation, Identity, Lane, LogStorage, LogSummary, LogTime, Membership,
+    Message as _, NodeId, Op, Prng, Recovered, SendError, StorageError, StoreId, Time, Timer, Transport,
+    TransportError, TransportEvent, WriteSeq,
 };
 use node::{MemoryLog, MemoryReader};
 use paxos::register::{Answer, Body, Change, ChangeId, Message, Registers, State, Timeouts};
@@ -27,16 +27,16 @@ const US: NodeId = NodeId(1);
 #[derive(Debug)]
 struct Surroundings {
     now: Time,
-    room: Room,
+    room: DiskSpace,
     /// Once the log was asked for its room, that is this.
-    room_then: Option<Room>,
+    room_then: Option<DiskSpace>,
     /// Every batch that the log was given.
     written: Vec<(WriteSeq, Batch)>,
     durable: WriteSeq,
     reported: WriteSeq,
-    arrivals: Vec<Arrival>,
+    arrivals: Vec<TransportEvent>,
     /// Arrives again and again.
-    endless: Option<Arrival>,
+    endless: Option<TransportEvent>,
     taken: usize,
     sent: Vec<(NodeId, Message)>,
     frame_bytes_max: usize,
@@ -94,10 +94,10 @@ impl Shared {
     }
 }
 
-fn frame(from: u64, key: &'static str, ballot: Generation, body: Body) -> Arrival {
+fn frame(from: u64, key: &'static str, ballot: Generation, body: Body) -> TransportEvent {
     let mut head = bytes::BytesMut::from(&[0; 16][..]);
     Message { key: key.into(), ballot, body }.encode(&mut head);
-    Arrival::Frame { from: NodeId(from), frame: Frame { head: head.freeze(), body: Bytes::new() } }
+    TransportEvent::Frame { from: NodeId(from), frame: Frame { head: head.freeze(), body: Bytes::new() } }
 }
 
 impl LogStorage for Shared {
@@ -121,7 +121,7 @@ impl LogStorage for Shared {
         Poll::Ready(Ok(surroundings.durable))
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         let mut surroundings = self.lock();
         let then = surroundings.room_then.take().unwrap_or(surroundings.room);
         std::mem::replace(&mut surroundings.room, then)
@@ -146,7 +146,7 @@ impl Transport for Shared {
         Ok(())
     }
 
-    fn poll_arrival(&mut self, _: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, _: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut surroundings = self.lock();
         let next = surroundings.arrivals.pop().or_else(|| surroundings.endless.clone());
         surroundings.taken += usize::from(next.is_some());
@@ -195,7 +195,7 @@ impl Bench {
     fn new() -> Self {
         let surroundings = Surroundings {
             now: Time::ZERO,
-            room: Room::Ample,
+            room: DiskSpace::Ample,
             room_then: None,
             written: Vec::new(),
             durable: WriteSeq(0),
@@ -360,7 +360,7 @@ fn a_full_disk_stops_only_what_needs_room() {
     let writes = bench.shared.writes();
     bench.shared.sent();
 
-    bench.shared.lock().room = Room::Spent;
+    bench.shared.lock().room = DiskSpace::Spent;
     bench.shared.arrives(2, "c", 1, Body::Prepare);
     bench.shared.arrives(2, "b", 1, Body::Accept(State::default()));
     bench.shared.arrives(3, "b", 1, Body::Look);
@@ -376,8 +376,8 @@ fn a_full_disk_stops_only_what_needs_room() {
 #[test]
 fn a_request_that_comes_after_room_was_made_is_taken() {
     let mut bench = Bench::new();
-    bench.shared.lock().room = Room::Scarce;
-    bench.shared.lock().room_then = Some(Room::Ample);
+    bench.shared.lock().room = DiskSpace::Scarce;
+    bench.shared.lock().room_then = Some(DiskSpace::Ample);
     assert!(bench.put("a").try_recv().is_err(), "it is under way");
 }
 
@@ -434,11 +434,11 @@ fn what_the_operator_should_know_is_logged_once() {
     // With a single subscriber, tracing lets the first thread that reaches a line decide for all whether it is logged: another test's.
     let _second = tracing::Dispatch::new(Lines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
-    for room in [Room::Ample, Room::Scarce, Room::Spent, Room::Scarce, Room::Ample] {
+    for room in [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent, DiskSpace::Scarce, DiskSpace::Ample] {
         bench.shared.lock().room = room;
         bench.shared.arrives(2, "a", 1, Body::Look);
         let frame = Frame { head: Bytes::from_static(b"?"), body: Bytes::new() };
-        bench.shared.lock().arrivals.push(Arrival::Frame { from: NodeId(3), frame });
+        bench.shared.lock().arrivals.push(TransportEvent::Frame { from: NodeId(3), frame });
         bench.run();
     }
     let expected = [

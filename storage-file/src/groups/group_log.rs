@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use consensus_api::{Batch, Identity, LogStorage, Recovered, Room, SnapshotStorage, StorageError, WriteSeq};
+use consensus_api::{
+    Batch, DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
+};
 
 use super::snapshots::{self, GroupSnapshots};
 use super::tickets::{Progress, SharedLog, Waiter};
@@ -12,7 +14,7 @@ use crate::log::refusal;
 use crate::operation::LogId;
 use crate::reader::FileReader;
 
-/// The log of one group in [`FileLogs`](crate::FileLogs).
+/// The log of one group in [`SharedFileLog`](crate::SharedFileLog).
 pub struct GroupLog {
     shared: Arc<SharedLog>,
     id: LogId,
@@ -69,7 +71,7 @@ impl LogStorage for GroupLog {
         durable.filter(|_| durable != reported).map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.shared.room()
     }
 

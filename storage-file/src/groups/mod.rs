@@ -1,4 +1,4 @@
-//! [`FileLogs`]: the logs of many groups in one folder, with one writer and one sync for all that queued.
+//! [`SharedFileLog`]: the logs of many groups in one folder, with one writer and one sync for all that queued.
 //!
 //! Every batch gets a *ticket*, its number in the order of the shared log. The writer reports tickets as durable, to one task. That task
 //! tells the groups, so a sync costs one wake-up between threads however many groups it serves.
@@ -34,7 +34,7 @@ use crate::operation::{LogId, LogOp};
 /// `FileLog` opens, too.
 ///
 /// The groups share their trouble: a failed sync, damage or a full disk concerns all of them. With two disks, run two hosts.
-pub struct FileLogs {
+pub struct SharedFileLog {
     shared: Arc<SharedLog>,
     /// The number of each group's log, and its progress while it is open or being written.
     logs: BTreeMap<GroupId, (u64, Weak<Progress>)>,
@@ -43,7 +43,7 @@ pub struct FileLogs {
     is_attached: bool,
 }
 
-impl FileLogs {
+impl SharedFileLog {
     /// Opens the logs in the folder `path`, which is created if missing, and locks it.
     ///
     /// # Errors
@@ -113,7 +113,7 @@ impl FileLogs {
     }
 }
 
-impl GroupStorage for FileLogs {
+impl GroupStorage for SharedFileLog {
     type Log = GroupLog;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
@@ -199,7 +199,7 @@ impl GroupStorage for FileLogs {
     }
 }
 
-impl fmt::Debug for FileLogs {
+impl fmt::Debug for SharedFileLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.shared.log.resources.folder.path();
         f.debug_struct("FileLogs")

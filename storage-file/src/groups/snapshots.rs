@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use consensus_api::{
-    Delivery, GroupId, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId,
+    GroupId, IncomingSnapshot, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
+    StoreId,
 };
 use futures::channel::oneshot;
 
@@ -63,7 +64,7 @@ impl SnapshotStorage for GroupSnapshots {
         self.files().begin(mark).await
     }
 
-    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.files().receive(delivery).await
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Batch, Room, StorageError, StoreId, WriteSeq};
+use consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
 
@@ -79,7 +79,7 @@ impl Progress {
     }
 }
 
-const ROOMS: [Room; 3] = [Room::Ample, Room::Scarce, Room::Spent];
+const ROOMS: [DiskSpace; 3] = [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent];
 
 impl SharedLog {
     pub(super) fn new(log: FileLog) -> Self {
@@ -90,7 +90,7 @@ impl SharedLog {
             is_substitute: false,
             is_new: false,
             tickets: Mutex::default(),
-            room: AtomicU8::new(Room::Ample as u8),
+            room: AtomicU8::new(DiskSpace::Ample as u8),
             failure: OnceLock::new(),
         }
     }
@@ -177,12 +177,12 @@ impl SharedLog {
         self.failure.get().map_or(Ok(()), |failure| Err(failure.clone()))
     }
 
-    pub(super) fn room(&self) -> Room {
+    pub(super) fn room(&self) -> DiskSpace {
         ROOMS[usize::from(self.room.load(Ordering::Relaxed))]
     }
 
     /// Returns whether that is a change.
-    pub(super) fn set_room(&self, room: Room) -> bool {
+    pub(super) fn set_room(&self, room: DiskSpace) -> bool {
         self.room.swap(room as u8, Ordering::Relaxed) != room as u8
     }
 }

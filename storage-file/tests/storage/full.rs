@@ -6,7 +6,7 @@ use std::process::Command;
 use std::task::Poll;
 use std::time::Duration;
 
-use consensus_api::{Batch, Index, LogStorage, Room, WriteSeq};
+use consensus_api::{Batch, DiskSpace, Index, LogStorage, WriteSeq};
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogOptions};
@@ -36,16 +36,16 @@ fn fill(log: &mut FileLog, from: u64) -> u64 {
 #[test]
 fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
     let (disk, plan, mut log) = new_faulty_log(1, INLINE);
-    assert_eq!(log.room(), Room::Ample);
+    assert_eq!(log.room(), DiskSpace::Ample);
     plan.set_room(Some(40_000));
     let durable = fill(&mut log, 1);
     assert!(durable > 20, "{durable}");
-    assert_ne!(log.room(), Room::Ample);
+    assert_ne!(log.room(), DiskSpace::Ample);
     assert!(!submit(&mut log, durable + 2, one_entry(durable + 2)));
     assert_eq!(read_all(&log).unwrap().len() as u64, durable, "readers see nothing of it yet");
     plan.set_room(None);
     assert!(matches!(poll(&mut log), Poll::Ready(Ok(seq)) if seq == WriteSeq(durable + 2)));
-    assert_eq!(log.room(), Room::Ample);
+    assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
     disk.crash();
     let (log, recovered) = open(&disk, INLINE).unwrap();
@@ -68,15 +68,15 @@ fn full_disk_is_reported_early_enough(scale: usize) {
     let (disk, plan, mut log) = new_faulty_log(2, options);
     plan.set_room(Some(80_000 * scale as u64));
     let mut last = 0;
-    while log.room() == Room::Ample {
+    while log.room() == DiskSpace::Ample {
         last += 1;
         assert!(submit(&mut log, last, one_entry(last)), "nothing waits as long as there is room");
     }
-    while log.room() == Room::Scarce {
+    while log.room() == DiskSpace::Scarce {
         last += 1;
         assert!(submit(&mut log, last, one_entry(last)), "nor while there is some");
     }
-    assert_eq!(log.room(), Room::Spent);
+    assert_eq!(log.room(), DiskSpace::Spent);
     for round in 0..10 {
         assert!(submit(&mut log, last + 1 + round, Batch::from_iter([hard_state(round)])), "{round}");
     }
@@ -86,7 +86,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
     for more in 1..8 {
         assert!(submit(&mut log, last + 20 + more, one_entry(last + more)), "{more}");
     }
-    assert_eq!(log.room(), Room::Ample);
+    assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
     let (_, recovered) = open(&disk, INLINE).unwrap();
     assert_eq!(recovered.outline.last(), Index(last + 7));
@@ -111,7 +111,7 @@ fn free_space_is_reported_though_nothing_is_written() {
         let (_, plan, mut log) = new_faulty_log(votes, THREADED);
         plan.set_room(Some(20_000));
         let mut last = 0;
-        while log.room() == Room::Ample {
+        while log.room() == DiskSpace::Ample {
             last += 1;
             log.submit(WriteSeq(last), one_entry(last)).unwrap();
             std::thread::sleep(Duration::from_millis(1));
@@ -125,7 +125,7 @@ fn free_space_is_reported_though_nothing_is_written() {
         plan.set_room(None);
         let is_told = (0..1000).any(|_| {
             std::thread::sleep(Duration::from_millis(2));
-            log.room() == Room::Ample
+            log.room() == DiskSpace::Ample
         });
         assert!(is_told, "after {votes} votes");
     }
@@ -138,7 +138,7 @@ fn real_threads_resume_by_themselves() {
     for index in 1..=200 {
         log.submit(WriteSeq(index), one_entry(index)).unwrap();
     }
-    while log.room() == Room::Ample {
+    while log.room() == DiskSpace::Ample {
         std::thread::sleep(Duration::from_millis(1));
     }
     plan.set_room(None);
@@ -235,12 +235,12 @@ fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
             if let Poll::Ready(seq) = poll(&mut log) {
                 told = Some(seq.unwrap());
             }
-            if told.is_some() && log.room() == Room::Ample {
+            if told.is_some() && log.room() == DiskSpace::Ample {
                 break;
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert_eq!((told, log.room()), (Some(WriteSeq(62)), Room::Ample), "inline: {}", options.inline);
+        assert_eq!((told, log.room()), (Some(WriteSeq(62)), DiskSpace::Ample), "inline: {}", options.inline);
     }
 }
 
@@ -273,7 +273,7 @@ fn durable_or_full(log: &mut FileLog) -> bool {
     const SETTLED: usize = 400;
     let mut without_room = 0;
     while poll(log).map(Result::unwrap).is_pending() {
-        without_room += usize::from(log.room() != Room::Ample);
+        without_room += usize::from(log.room() != DiskSpace::Ample);
         if without_room > SETTLED {
             return false;
         }
@@ -291,7 +291,7 @@ fn a_real_disk_that_is_full_is_waited_out() {
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
     let (mut last, mut waits) = (0, false);
-    while log.room() == Room::Ample {
+    while log.room() == DiskSpace::Ample {
         last += 1;
         log.submit(WriteSeq(last), one_entry(last)).unwrap();
         waits = !durable_or_full(&mut log);
@@ -305,7 +305,7 @@ fn a_real_disk_that_is_full_is_waited_out() {
     }
     std::fs::remove_file(&ballast).unwrap();
     while waits && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
-    while log.room() != Room::Ample {
+    while log.room() != DiskSpace::Ample {
         std::thread::sleep(Duration::from_millis(5));
     }
     for index in last + 1..last + 400 {

@@ -1,7 +1,7 @@
 //! Snapshots from other nodes: gone on with after a crash, and never with a wrong byte.
 
 use bytes::Bytes;
-use consensus_api::{Delivery, LogStorage, SnapshotWriter, StorageError, StoreId};
+use consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
 
@@ -12,11 +12,11 @@ const BLOCK: usize = 256 << 10;
 /// Two blocks and a short one.
 const LEN: usize = 2 * BLOCK + 1000;
 
-fn delivery(index: u64, store: u128, len: usize) -> Delivery {
-    Delivery { mark: mark(index), store: StoreId(store), len: len as u64 }
+fn delivery(index: u64, store: u128, len: usize) -> IncomingSnapshot {
+    IncomingSnapshot { mark: mark(index), store: StoreId(store), len: len as u64 }
 }
 
-fn receive(log: &FileLog, delivery: &Delivery) -> Box<dyn SnapshotWriter> {
+fn receive(log: &FileLog, delivery: &IncomingSnapshot) -> Box<dyn SnapshotWriter> {
     block_on(log.snapshots().receive(delivery)).unwrap()
 }
 
@@ -31,7 +31,7 @@ fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Resul
 }
 
 /// A disk on which so much of a delivery came before its log was closed.
-fn received_in_part(seed: u64, delivery: &Delivery, content: &[u8], upto: usize) -> SimulatedDisk {
+fn received_in_part(seed: u64, delivery: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
     let (disk, log) = new_log(seed, INLINE);
     let mut writer = receive(&log, delivery);
     append(&mut *writer, content, upto).unwrap();
@@ -40,7 +40,7 @@ fn received_in_part(seed: u64, delivery: &Delivery, content: &[u8], upto: usize)
 }
 
 /// Receives what is lacking, and checks that the whole is what was sent. How much was there already.
-fn receive_rest(log: &FileLog, delivery: &Delivery, content: &[u8]) -> usize {
+fn receive_rest(log: &FileLog, delivery: &IncomingSnapshot, content: &[u8]) -> usize {
     let mut writer = receive(log, delivery);
     let there = writer.len() as usize;
     append(&mut *writer, content, content.len()).unwrap();

@@ -5,7 +5,7 @@ use std::sync::{Mutex, mpsc};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use consensus_api::{Batch, LogStorage, Room, StorageError, WriteSeq};
+use consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
@@ -61,7 +61,7 @@ fn a_snapshot_gets_as_many_of_the_oldest_as_it_needs_each_removed_durably() {
     let reader = snapshots::latest(&full.log).unwrap().unwrap();
     assert_eq!(snapshots::read(&*reader).unwrap(), content);
     full.submit(put([entry(61, 1, 500)]));
-    assert_eq!(full.log.room(), Room::Ample);
+    assert_eq!(full.log.room(), DiskSpace::Ample);
 }
 
 #[test]
@@ -133,13 +133,13 @@ fn a_file_whose_new_name_finds_no_room_is_kept_and_tried_again() {
     let kept = full.kept();
     full.plan.fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
     let mut last = 60;
-    while full.log.room() == Room::Ample {
+    while full.log.room() == DiskSpace::Ample {
         last += 1;
         full.submit(put([entry(last, 1, 500)]));
     }
     assert_eq!(full.kept(), kept);
     full.submit(put([entry(last + 1, 1, 500)]));
-    assert_eq!(full.log.room(), Room::Ample);
+    assert_eq!(full.log.room(), DiskSpace::Ample);
     assert_eq!(full.kept(), kept[..3]);
 }
 
@@ -173,7 +173,7 @@ fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
     std::thread::sleep(Duration::from_millis(200));
     let begun = Instant::now();
     let wait_for = |is_ample: bool| {
-        while (log.room() == Room::Ample) != is_ample {
+        while (log.room() == DiskSpace::Ample) != is_ample {
             assert!(begun.elapsed() < Duration::from_secs(60), "room stays {:?}", log.room());
             std::thread::sleep(Duration::from_millis(5));
         }

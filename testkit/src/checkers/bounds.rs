@@ -1,6 +1,6 @@
 //! Queues and memory keep to their budgets, whatever happens.
 
-use consensus_api::{Engine, Index, LogSummary, Standing};
+use consensus_api::{Engine, EngineStatus, Index, LogSummary};
 
 use super::{Checked, require};
 use crate::cluster::Member;
@@ -32,7 +32,7 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
 
 /// Whether a node's memory holds entries that its disk lacks: at the end of its log, or in holes. Entries
 /// from a leader are in memory first, until they are on disk.
-fn catches_up(standing: Standing, held: &LogSummary, caches: impl Fn(Index) -> bool) -> bool {
+fn catches_up(standing: EngineStatus, held: &LogSummary, caches: impl Fn(Index) -> bool) -> bool {
     let start = held.snapshot.as_ref().map_or(held.compacted, |mark| mark.index.max(held.compacted));
     let hole = held.first_hole(start.next());
     standing.last > held.last() || hole <= standing.commit || hole < held.last() && caches(hole)
@@ -56,9 +56,9 @@ mod tests {
         outline
     }
 
-    fn standing(commit: u64, last: u64) -> Standing {
+    fn standing(commit: u64, last: u64) -> EngineStatus {
         let (role, generation, leader) = (Role::Follower, GENERATION, None);
-        Standing { role, generation, leader, commit: Index(commit), last: Index(last) }
+        EngineStatus { role, generation, leader, commit: Index(commit), last: Index(last) }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Leader completeness: a new leader has every entry that was committed before its term. (Raft, figure 3; in Paxos,
 //! phase 1 reaches as far as anything chosen at a lower ballot.) Seen from outside: its log reaches that far.
 
-use consensus_api::{Entry, Generation, Index, NodeId, Role, Standing};
+use consensus_api::{EngineStatus, Entry, Generation, Index, NodeId, Role};
 
 use super::{Checked, require};
 
@@ -24,13 +24,13 @@ impl Completeness {
         }
     }
 
-    pub(super) fn stepped(&self, node: NodeId, now: Standing) -> Checked {
+    pub(super) fn stepped(&self, node: NodeId, now: EngineStatus) -> Checked {
         if now.role != Role::Leader {
             return Ok(());
         }
         let earlier = self.reached.iter().take_while(|(round, _)| *round < now.generation.round);
         let Some((round, index)) = earlier.last() else { return Ok(()) };
-        let Standing { generation, last, .. } = now;
+        let EngineStatus { generation, last, .. } = now;
         require(*index <= last, "a leader has what was committed before its term", || {
             format!(
                 "node {node} leads {generation} with a log up to {last}; {index} was applied in round {round}"

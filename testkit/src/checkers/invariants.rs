@@ -8,11 +8,11 @@ pub(super) const NAME: &str = "invariants";
 
 /// Evaluates [`Engine::check`], [`Engine::check_step`] and [`Engine::check_cluster`] after every step.
 #[derive(Debug)]
-pub(super) struct Invariants<E> {
+pub(super) struct EngineChecker<E> {
     before: Vec<Option<E>>,
 }
 
-impl<E: Engine> Invariants<E> {
+impl<E: Engine> EngineChecker<E> {
     pub(super) fn new(count: usize) -> Self {
         Self { before: vec![None; count] }
     }

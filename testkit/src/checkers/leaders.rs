@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Generation, NodeId, Role, Standing};
+use consensus_api::{EngineStatus, Generation, NodeId, Role};
 
 use super::{Checked, violated};
 
@@ -16,7 +16,7 @@ pub(super) struct Leaders {
 
 impl Leaders {
     /// `by_round`: at most one leader for each round, not only for each generation.
-    pub(super) fn stepped(&mut self, node: NodeId, standing: Standing, by_round: bool) -> Checked {
+    pub(super) fn stepped(&mut self, node: NodeId, standing: EngineStatus, by_round: bool) -> Checked {
         let generation = standing.generation;
         if standing.role != Role::Leader {
             return Ok(());

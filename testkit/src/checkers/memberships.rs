@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use consensus_api::{
-    Engine, Entry, EntryKind, Index, Membership, NodeId, Role, SnapshotMark, Standing, quorum,
+    Engine, EngineStatus, Entry, EntryKind, Index, Membership, NodeId, Role, SnapshotMark, quorum,
 };
 use node::AdminRequest;
 
@@ -38,7 +38,7 @@ impl Memberships {
     /// A member has taken a step.
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>) {
         let Some(engine) = member.engine() else { return };
-        let Standing { role, commit, .. } = engine.standing();
+        let EngineStatus { role, commit, .. } = engine.standing();
         if role == Role::Leader && commit > self.counted.0 {
             self.counted.0 = commit;
             if self.counted.1 != *engine.membership() {

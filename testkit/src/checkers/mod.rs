@@ -25,7 +25,7 @@ mod speech;
 mod transfers;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Entry, Error, Index, Membership, SnapshotMark, Standing, Time};
+use consensus_api::{Engine, EngineStatus, Entry, Error, Index, Membership, SnapshotMark, Time};
 use node::SessionAnswer;
 
 use crate::cluster::{AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence};
@@ -83,7 +83,7 @@ pub(crate) struct Checkers<E> {
     chosen: chosen::Chosen,
     completeness: completeness::Completeness,
     digests: digests::Digests,
-    invariants: invariants::Invariants<E>,
+    invariants: invariants::EngineChecker<E>,
     leaders: leaders::Leaders,
     log_times: log_time::LogTimes,
     matching: matching::Matching,
@@ -104,7 +104,7 @@ impl<E: Engine> Checkers<E> {
             chosen: chosen::Chosen::default(),
             completeness: completeness::Completeness::default(),
             digests: digests::Digests::default(),
-            invariants: invariants::Invariants::new(count),
+            invariants: invariants::EngineChecker::new(count),
             leaders: leaders::Leaders::default(),
             log_times: log_time::LogTimes::default(),
             matching: matching::Matching::default(),
@@ -120,7 +120,7 @@ impl<E: Engine> Checkers<E> {
         now: Time,
         members: &[Member<E>],
         at: usize,
-        before: Standing,
+        before: EngineStatus,
         checks: &mut u64,
     ) -> Checked {
         self.outsiders.look(members, at);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{Generation, Role, Standing};
+use consensus_api::{EngineStatus, Generation, Role};
 use node::AdminRequest;
 
 use super::{Checked, require};
@@ -18,7 +18,7 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
-    pub(super) fn stepped(&mut self, standing: Standing) {
+    pub(super) fn stepped(&mut self, standing: EngineStatus) {
         if standing.role == Role::Leader {
             self.led.insert(standing.generation);
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, Identity, Incarnation, Index, LogSummary, LogTime, Membership, NodeId, SnapshotMark,
-    Standing, StateMachine, StoreId, Time,
+    ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime, Membership, NodeId,
+    SnapshotMark, StateMachine, StoreId, Time,
 };
 use node::{Applier, ApplyWork, Options, Replica, Start};
 
@@ -63,7 +63,7 @@ pub(crate) struct Running<E: Engine> {
     /// The next wake-up that is queued.
     pub(crate) wake_at: Time,
     /// The engine's standing after the last step.
-    pub(crate) standing: Standing,
+    pub(crate) standing: EngineStatus,
 }
 
 impl<E: Engine> Member<E> {

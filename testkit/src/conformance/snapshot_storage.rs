@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Delivery, LogStorage, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    IncomingSnapshot, LogStorage, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
     StorageError, StoreId,
 };
 
@@ -82,7 +82,8 @@ impl<S: LogStorage> Shelf<S> {
 
     /// Receives these bytes from that disk up to `upto`, from wherever the storage says that it is.
     fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
-        let delivery = Delivery { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
+        let delivery =
+            IncomingSnapshot { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
         let writer = self.done("receive", wait(self.storage.receive(&delivery)))?;
         self.append(writer, bytes, upto)
     }

@@ -5,7 +5,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport};
+use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportEvent};
 
 use super::waiting::{PATIENCE, Ticker};
 use super::{Broken, require};
@@ -143,10 +143,10 @@ impl<T: Transport> Trio<T> {
         .await
     }
 
-    fn take(&mut self, at: usize, arrival: Arrival) -> Result<(), Broken> {
+    fn take(&mut self, at: usize, arrival: TransportEvent) -> Result<(), Broken> {
         let to = at as u64 + 1;
         match arrival {
-            Arrival::Frame { from, frame } => {
+            TransportEvent::Frame { from, frame } => {
                 let known = self.sent.iter().any(|sent| sent.0 == from.0 && sent.1 == to && sent.2 == frame);
                 require(known, NOTHING_INVENTED, || {
                     let (head, body) = (frame.head.len(), frame.body.len());
@@ -156,8 +156,8 @@ impl<T: Transport> Trio<T> {
                 })?;
                 self.ends[at].arrived.push((from, frame));
             }
-            Arrival::Refused { reason, .. } => self.ends[at].refused.push(reason),
-            Arrival::Unreachable(_) => self.ends[at].unreachable += 1,
+            TransportEvent::Refused { reason, .. } => self.ends[at].refused.push(reason),
+            TransportEvent::Unreachable(_) => self.ends[at].unreachable += 1,
             _ => {}
         }
         Ok(())

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::{
-    Batch, Clock, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage, Recovered,
-    RecoveredGroups, Room, SnapshotStorage, StorageError, StoreId, Timer, WriteSeq,
+    Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage,
+    Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer, WriteSeq,
 };
 
 use super::law::Law;
@@ -207,7 +207,7 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
         })
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.log.room()
     }
 

@@ -4,8 +4,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use consensus_api::{
-    Arrival, Batch, Frame, GroupId, GroupStorage, Identity, Lane, LogRemoval, LogStorage, NodeId, Recovered,
-    RecoveredGroups, Room, SendError, SnapshotStorage, StorageError, Transport, TransportError, WriteSeq,
+    Batch, DiskSpace, Frame, GroupId, GroupStorage, Identity, Lane, LogRemoval, LogStorage, NodeId,
+    Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport, TransportError,
+    TransportEvent, WriteSeq,
 };
 
 use super::agenda::Event;
@@ -129,7 +130,7 @@ impl<L: LogStorage> LogStorage for HinderedLog<L> {
         Poll::Ready(Ok(durable))
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.log.part.room()
     }
 
@@ -151,12 +152,12 @@ impl Transport for Hindered<SimulatedTransport> {
         self.part.send(to, lane, frame)
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         loop {
             let arrival = ready!(self.part.poll_arrival(cx));
-            let Arrival::Frame { from, frame } = arrival else { return Poll::Ready(arrival) };
+            let TransportEvent::Frame { from, frame } = arrival else { return Poll::Ready(arrival) };
             if let Some(frame) = self.hindrances.0.lock().admit(from, &self.process, frame) {
-                return Poll::Ready(Arrival::Frame { from, frame });
+                return Poll::Ready(TransportEvent::Frame { from, frame });
             }
         }
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use consensus_api::{Arrival, Frame, Identity, Lane, NodeId, SendError, Transport, TransportError};
+use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
 
 use super::agenda::{Agenda, Event};
 use super::setup::{Weather, draw, draw_up_to};
@@ -33,7 +33,7 @@ pub struct Traffic {
 /// The end of a process.
 struct Port {
     life: u64,
-    inbox: VecDeque<Arrival>,
+    inbox: VecDeque<TransportEvent>,
     waker: Option<Waker>,
 }
 
@@ -144,21 +144,21 @@ impl Network {
         let Some(link) = link.filter(|link| link.connection != found) else { return };
         let believed = std::mem::replace(&mut link.connection, found);
         if found == Connection::Closed || matches!(believed, Connection::Open(_)) {
-            self.hand_over(from, Arrival::Unreachable(to));
+            self.hand_over(from, TransportEvent::Unreachable(to));
         }
         if found != Connection::Closed {
-            self.hand_over(from, Arrival::Connected(to));
+            self.hand_over(from, TransportEvent::Connected(to));
         }
     }
 
     pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, frame: Frame) {
         let has_room = self.ports.get(&to).is_some_and(|port| port.inbox.len() < INBOX_FRAMES_MAX);
         if has_room && self.reaches(from, to).is_some() {
-            self.hand_over(to, Arrival::Frame { from, frame });
+            self.hand_over(to, TransportEvent::Frame { from, frame });
         }
     }
 
-    fn hand_over(&mut self, to: NodeId, arrival: Arrival) {
+    fn hand_over(&mut self, to: NodeId, arrival: TransportEvent) {
         let Some(port) = self.ports.get_mut(&to) else { return };
         port.inbox.push_back(arrival);
         if let Some(waker) = port.waker.take() {
@@ -233,7 +233,7 @@ impl Transport for SimulatedTransport {
         network.send(self.node, to, lane, frame)
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut network = self.network.lock();
         let Some(port) = network.ports.get_mut(&self.node).filter(|port| port.life == self.life) else {
             return Poll::Pending;

@@ -1,6 +1,6 @@
 //! [`Event`]: one thing that happened to one node, between two, or to the network.
 
-use consensus_api::{NodeId, Standing, Time};
+use consensus_api::{EngineStatus, NodeId, Time};
 
 use super::json::Object;
 
@@ -171,7 +171,7 @@ impl Event {
 
     /// With its node's standing from here on.
     #[must_use]
-    pub fn standing(mut self, standing: Standing) -> Self {
+    pub fn standing(mut self, standing: EngineStatus) -> Self {
         self.role = Some(standing.role.as_str());
         self.term = Some(standing.generation.to_string());
         self

@@ -1,6 +1,6 @@
 //! Frames on their way from node to node.
 
-use consensus_api::{Arrival, Engine, Frame, NodeId, SendError};
+use consensus_api::{Engine, Frame, NodeId, SendError, TransportEvent};
 use node::OutgoingFrame;
 
 use super::run::Checked;
@@ -64,6 +64,6 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         self.journal.record(|| Event::when(now, Kind::Receive).on(to).with(from).numbered(number));
-        self.arrival(at, Arrival::Frame { from, frame })
+        self.arrival(at, TransportEvent::Frame { from, frame })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Batch, Frame, Index, Message, NodeId, Op, Standing, Time, WriteSeq};
+use consensus_api::{Batch, EngineStatus, Frame, Index, Message, NodeId, Op, Time, WriteSeq};
 
 use super::Violation;
 use crate::recording::{Event, Kind, Recording};
@@ -60,7 +60,7 @@ impl Journal {
     }
 
     /// Logs changes of a node's role and positions.
-    pub(super) fn moved(&mut self, now: Time, node: NodeId, before: Standing, after: Standing) {
+    pub(super) fn moved(&mut self, now: Time, node: NodeId, before: EngineStatus, after: EngineStatus) {
         let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
         if before.role != after.role || before.generation != after.generation {
             self.line(now, || format!("node {node} is {role} at {generation}, its log ends at {last}"));
@@ -76,7 +76,7 @@ impl Journal {
     }
 
     /// The role and the positions of a node.
-    pub(super) fn record_standing(&mut self, now: Time, node: NodeId, standing: Standing) {
+    pub(super) fn record_standing(&mut self, now: Time, node: NodeId, standing: EngineStatus) {
         self.record(|| {
             let leader =
                 standing.leader.map_or("no leader known".to_owned(), |it| format!("leader: node {it}"));

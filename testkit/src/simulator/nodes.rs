@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Failure, Index, NodeId, Op, Role, Standing, StorageError, Time};
+use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, StorageError, Time};
 use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
 
 use super::run::Checked;
@@ -260,7 +260,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn note_standing(&mut self, at: usize, before: Standing, after: Standing) {
+    fn note_standing(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
         self.journal.moved(self.now, node, before, after);
         self.committed = self.committed.max(after.commit);

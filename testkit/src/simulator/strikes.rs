@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Engine, Frame, NodeId, StorageError, Time, Timing};
+use consensus_api::{Engine, Frame, NodeId, StorageError, Time, Timing, TransportEvent};
 
 use super::run::Checked;
 use super::{Happening, Simulation, Violation, disk_faults, position};
@@ -137,7 +137,7 @@ impl<E: Engine> Simulation<E> {
                 let bytes: Vec<u8> = (0..chance.below(40)).map(|_| chance.next() as u8 | 0x80).collect();
                 self.count("frames of nonsense");
                 let frame = Frame { head: bytes.into(), body: Bytes::new() };
-                return self.arrival(chosen, Arrival::Frame { from: NodeId(other as u64 + 1), frame });
+                return self.arrival(chosen, TransportEvent::Frame { from: NodeId(other as u64 + 1), frame });
             }
             Strike::Stranger => return self.stranger(chosen, &mut chance),
             Strike::Jump => self.jump(chosen, &mut chance),
@@ -195,14 +195,14 @@ impl<E: Engine> Simulation<E> {
         if chance.one_in(3) {
             self.count("nodes of other clusters refused");
             let reason = format!("node {stranger} is of another cluster");
-            return self.arrival(at, Arrival::Refused { peer: Some(stranger), reason });
+            return self.arrival(at, TransportEvent::Refused { peer: Some(stranger), reason });
         }
         self.count("strangers' frames");
         let bytes: Vec<u8> = (0..chance.below(60)).map(|_| chance.next() as u8 | 0x80).collect();
         let frame = Frame { head: bytes.into(), body: Bytes::new() };
-        self.arrival(at, Arrival::Connected(stranger))?;
-        self.arrival(at, Arrival::Frame { from: stranger, frame })?;
-        self.arrival(at, Arrival::Unreachable(stranger))
+        self.arrival(at, TransportEvent::Connected(stranger))?;
+        self.arrival(at, TransportEvent::Frame { from: stranger, frame })?;
+        self.arrival(at, TransportEvent::Unreachable(stranger))
     }
 
     fn break_connection(&mut self, a: usize, b: usize, gone: Duration) -> Checked {
@@ -215,20 +215,20 @@ impl<E: Engine> Simulation<E> {
         let what = || format!("the connection of nodes {a_id} and {b_id} breaks");
         self.journal.tell(self.now, Kind::Link, a_id, what);
         self.at(self.now + gone, Happening::Reconnect { a: a_id, b: b_id });
-        self.arrival(a, Arrival::Unreachable(b_id))?;
-        self.arrival(b, Arrival::Unreachable(a_id))
+        self.arrival(a, TransportEvent::Unreachable(b_id))?;
+        self.arrival(b, TransportEvent::Unreachable(a_id))
     }
 
     pub(super) fn reconnect(&mut self, a: NodeId, b: NodeId) -> Checked {
         if !self.network.connects(a, b) || !self.network.connects(b, a) {
             return Ok(());
         }
-        self.arrival(position(a), Arrival::Connected(b))?;
-        self.arrival(position(b), Arrival::Connected(a))
+        self.arrival(position(a), TransportEvent::Connected(b))?;
+        self.arrival(position(b), TransportEvent::Connected(a))
     }
 
     /// Passes an arrival to a node.
-    pub(super) fn arrival(&mut self, at: usize, arrival: Arrival) -> Checked {
+    pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
         let (local, wall) = (member.local(self.now), member.wall(self.now));
         if self.now < member.paused_until {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use consensus_api::Form;
+use consensus_api::PayloadSchema;
 use quorate::{Engine, Error, Node, StateMachine};
 use tests::stop;
 use tokio::time::{sleep, timeout};
@@ -109,7 +109,8 @@ pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_
 /// Of a command in the first version, and of what replaced its parts: the same bytes are the same form.
 #[test]
 fn a_map_is_a_map_however_it_is_kept() {
-    let (hashed, sorted) = (Form::of::<HashMap<String, u32>>(), Form::of::<BTreeMap<String, u32>>());
+    let (hashed, sorted) =
+        (PayloadSchema::of::<HashMap<String, u32>>(), PayloadSchema::of::<BTreeMap<String, u32>>());
     assert_eq!(hashed, sorted);
-    assert!(Form::of::<(SocketAddr, SystemTime)>().is_known());
+    assert!(PayloadSchema::of::<(SocketAddr, SystemTime)>().is_known());
 }

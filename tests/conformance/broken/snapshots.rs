@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use quorate::{Delivery, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError};
+use quorate::{
+    IncomingSnapshot, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
+};
 
 use crate::kept_log::{SharedDisk, lock};
 
@@ -32,7 +34,7 @@ struct Finished {
 
 /// The newest snapshot, and what was last received in part.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Shelf(Option<Arc<Finished>>, Option<(Delivery, BytesMut)>);
+pub(crate) struct Shelf(Option<Arc<Finished>>, Option<(IncomingSnapshot, BytesMut)>);
 
 impl Shelf {
     pub(crate) fn open(disk: &SharedDisk, flaw: ShelfFlaw) -> Box<dyn SnapshotStorage> {
@@ -59,9 +61,9 @@ impl SnapshotStorage for OpenShelf {
         Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes: BytesMut::new(), delivery: None }))
     }
 
-    async fn receive(&self, delivery: &Delivery) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let part = lock(&self.disk).shelf.1.clone();
-        let alike = |part: &Delivery| {
+        let alike = |part: &IncomingSnapshot| {
             *part == *delivery || self.flaw == ShelfFlaw::MixesDisks && part.mark == delivery.mark
         };
         let bytes = part.filter(|(part, _)| alike(part)).map(|(_, bytes)| bytes).unwrap_or_default();
@@ -82,7 +84,7 @@ struct Writing {
     mark: SnapshotMark,
     bytes: BytesMut,
     /// What it is received as, if it comes from another node.
-    delivery: Option<Delivery>,
+    delivery: Option<IncomingSnapshot>,
 }
 
 #[async_trait]

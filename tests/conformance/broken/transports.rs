@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quorate::{
-    Arrival, ClusterName, Frame, Identity, Lane, LocalNetwork, LocalTransport, NodeId, SendError, Transport,
-    TransportError,
+    ClusterName, Frame, Identity, Lane, LocalNetwork, LocalTransport, NodeId, SendError, Transport,
+    TransportError, TransportEvent,
 };
 use testkit::conformance::transport;
 
@@ -40,7 +40,7 @@ struct Meddled {
     inner: LocalTransport,
     flaw: Flaw,
     arrivals: u64,
-    held: VecDeque<Arrival>,
+    held: VecDeque<TransportEvent>,
 }
 
 impl Transport for Meddled {
@@ -62,15 +62,15 @@ impl Transport for Meddled {
         }
     }
 
-    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         if let Some(arrival) = self.held.pop_front() {
             return Poll::Ready(arrival);
         }
         let arrival = std::task::ready!(self.inner.poll_arrival(cx));
-        if self.flaw == Flaw::RefusesInSilence && matches!(arrival, Arrival::Refused { .. }) {
+        if self.flaw == Flaw::RefusesInSilence && matches!(arrival, TransportEvent::Refused { .. }) {
             return self.poll_arrival(cx);
         }
-        let Arrival::Frame { mut from, mut frame } = arrival else { return Poll::Ready(arrival) };
+        let TransportEvent::Frame { mut from, mut frame } = arrival else { return Poll::Ready(arrival) };
         self.arrivals += 1;
         match self.flaw {
             Flaw::Alters if frame.body.len() > 10_000 => {
@@ -86,13 +86,13 @@ impl Transport for Meddled {
             Flaw::Loses if self.arrivals % 10 == 9 => return self.poll_arrival(cx),
             Flaw::Reorders if self.arrivals % 10 == 9 => {
                 if let Poll::Ready(next) = self.inner.poll_arrival(cx) {
-                    self.held.push_back(Arrival::Frame { from, frame });
+                    self.held.push_back(TransportEvent::Frame { from, frame });
                     return Poll::Ready(next);
                 }
             }
             _ => {}
         }
-        Poll::Ready(Arrival::Frame { from, frame })
+        Poll::Ready(TransportEvent::Frame { from, frame })
     }
 
     fn frame_bytes_max(&self) -> usize {

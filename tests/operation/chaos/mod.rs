@@ -5,7 +5,7 @@ mod cluster;
 use std::time::Duration;
 
 use cluster::on_a_cluster;
-use quorate::{NodeId, PeerConnection, Reach};
+use quorate::{ConnectionState, NodeId, PeerConnection};
 use tests::proxy::Fault;
 use tokio::time::sleep;
 
@@ -51,7 +51,8 @@ fn one_way_silence_stops_no_other_node() {
 fn what_a_follower_cannot_forward_waits_for_the_way() {
     on_a_cluster(async |cluster, leader, follower| {
         cluster.wire(follower, leader).set(Fault::Reset);
-        let is_cut_off = |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == Reach::Closed;
+        let is_cut_off =
+            |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == ConnectionState::Closed;
         tests::wait_while(|| !cluster.connections(follower).iter().any(is_cut_off)).await;
         sleep(Duration::from_millis(500)).await; // it hears heartbeats
         let heal = async {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::{Arrival, Lane, NodeId, PeerRefusalKind, Transport};
+use consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Options, Resolver, Tcp};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -69,7 +69,7 @@ async fn an_unknown_host_name_is_logged_once() {
     let options = Options { silence_max: Duration::from_millis(100), ..options() };
     let tcp = listen().await.with_peers(1, [(2, NAME)]).with_options(options);
     let mut a = Member::attach(tcp.with_resolver(Names::default()), &identity(1));
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let lines = || lines_with(&["out of reach", NAME]);
     while lines() == 0 {
         sleep(Duration::from_millis(5)).await;
@@ -88,19 +88,19 @@ async fn a_name_is_looked_up_again_for_every_connection() {
     let a_at = a.local_addr();
     let tcp = a.with_peers(1, [(2, NAME)]).with_options(options()).with_resolver(names.clone());
     let mut a = Member::attach(tcp, &identity(1));
-    a.until(&Arrival::Unreachable(NodeId(2))).await; // nobody knows the name
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await; // nobody knows the name
     let (_held, nobody) = crate::member::nowhere();
     for incarnation in 0..3_u8 {
         // The peer comes up elsewhere, and its name follows. An address without a listener is skipped.
         let b = listen().await;
         names.set(NAME, &[nobody, b.local_addr()]);
         let mut b = Member::start(b, &identity(2), &[(1, a_at)], options());
-        a.until(&Arrival::Connected(NodeId(2))).await;
+        a.until(&TransportEvent::Connected(NodeId(2))).await;
         a.send(2, Lane::Data, &frame(&[incarnation]));
         assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
         assert_eq!(&*a.tcp.peers()[0].address, NAME);
         drop(b);
-        a.until(&Arrival::Unreachable(NodeId(2))).await;
+        a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     }
 }
 
@@ -115,7 +115,7 @@ async fn an_address_that_does_not_answer_hides_no_other() {
     let _b = Member::start(b, &identity(2), &[(1, a.local_addr())], options.clone());
     let tcp = a.with_peers(1, [(2, NAME)]).with_options(options).with_resolver(names);
     let mut a = Member::attach(tcp, &identity(1));
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
 }
 
 #[tokio::test]
@@ -142,12 +142,12 @@ async fn an_address_that_does_not_answer_costs_little_at_every_connection() {
     let tcp = a.with_peers(1, [(2, NAME)]).with_options(options.clone()).with_resolver(names);
     let mut a = Member::attach(tcp, &identity(1));
     let mut b = Member::start(b, &identity(2), &[(1, at_a)], options.clone());
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     drop(b);
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     // While it is away, its own address refuses at once, and the other one keeps silent.
     sleep(Duration::from_millis(300)).await;
     b = Member::start(Tcp::listen(&at_b.to_string()).await.unwrap(), &identity(2), &[(1, at_a)], options);
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     drop(b);
 }

@@ -1,7 +1,7 @@
 //! Every queue has a limit, and reports when it is full.
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Frame, Lane, NodeId, SendError, Transport};
+use consensus_api::{Frame, Lane, NodeId, SendError, Transport, TransportEvent};
 use quorate_transport_tcp::Options;
 
 use crate::member::{Member, bytes, frame, identity, listen, options};
@@ -78,7 +78,7 @@ async fn a_frame_that_is_too_large_for_a_peer_is_not_taken() {
     let mut hello = hello([1, 1], &identity(2), 1);
     hello[4..8].copy_from_slice(&(16u32 << 20).to_le_bytes());
     b.say(&Wire::hello(&hello).bytes()).await;
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     while b.hear().await.unwrap().body != large(60).body {}
     assert_eq!(a.tcp.send(NodeId(2), Lane::Data, large((16 << 20) + 1)), Err(SendError::TooLarge));
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Arrival, ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport};
+use consensus_api::{ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
 use rcgen::ExtendedKeyUsagePurpose;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -76,7 +76,7 @@ async fn nothing_arrives(members: [Member; 2]) {
         let peer = member.tcp.peers()[0].peer;
         let _taken_or_not = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
         for arrival in member.for_a_while(A_WHILE).await {
-            let expected = matches!(arrival, Arrival::Unreachable(_) | Arrival::Refused { .. });
+            let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
             assert!(expected, "{arrival:?} came");
         }
     }
@@ -253,14 +253,14 @@ async fn certificates_are_replaced_while_it_runs() {
     let b_at = b.tcp.local_addr();
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
     drop(b);
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let again = crate::reconnects::listen_again(b_at).await;
     let mut late = member(again, 2, &peers, &old.tls(&name(2)));
     reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
     drop(late);
     let again = crate::reconnects::listen_again(b_at).await;
     let mut b = member(again, 2, &peers, &certificates[1]);
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.talk(&mut b).await;
 }
 

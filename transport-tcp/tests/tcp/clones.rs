@@ -1,6 +1,6 @@
 //! Two processes on copies of one disk.
 
-use consensus_api::{Arrival, NodeId, PeerRefusalKind, Transport};
+use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 
 use crate::member::{Member, identity, listen, options};
 use crate::speaker::Speaker;
@@ -26,7 +26,7 @@ async fn member_whose_old_process_is_silent_is_admitted_from_another_address() {
     let (mut a, listener) = Member::dialling(options()).await;
     let (old, at_a) = (identity(2), a.tcp.local_addr());
     let _answered = Speaker::answer(&listener, &old, 1).await;
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     let mut called = Speaker::greet(at_a, &old, 1).await;
     let _moved = Speaker::greet(at_a, &identity(2), 1).await;
     called.is_hung_up().await;
@@ -37,15 +37,15 @@ async fn member_whose_old_process_is_silent_is_admitted_from_another_address() {
 async fn original_that_answers_at_its_address_gets_its_place_back() {
     let (mut a, at_a, _held) = Member::alone().await;
     let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], options());
-    original.until(&Arrival::Connected(NodeId(1))).await;
+    original.until(&TransportEvent::Connected(NodeId(1))).await;
     let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], options());
     let (at_original, at_clone) = (original.tcp.local_addr().to_string(), clone.tcp.local_addr().to_string());
     let (_, reason) = original.refusal().await;
     assert!(reason.contains(&at_original) && reason.contains(&at_clone), "{reason}");
 
     a.tcp.set_address(NodeId(2), &at_original);
-    a.until(&Arrival::Connected(NodeId(2))).await;
-    original.until(&Arrival::Connected(NodeId(1))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
+    original.until(&TransportEvent::Connected(NodeId(1))).await;
     assert!(clone.refusal().await.1.contains(&format!("stop the process at {at_clone}")));
     a.talk(&mut original).await;
 }

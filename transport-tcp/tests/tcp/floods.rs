@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use consensus_api::{Arrival, ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport};
+use consensus_api::{ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::Options;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -26,7 +26,7 @@ async fn a_peer_that_refuses_each_time_is_logged_once() {
         speaker.is_hung_up().await;
     }
     let told = a.for_a_while(Duration::from_millis(100)).await;
-    let refusals = told.iter().filter(|arrival| matches!(arrival, Arrival::Refused { .. }));
+    let refusals = told.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{told:?}");
     let shown = a.tcp.peers()[0].refusal.clone().unwrap();
     assert_eq!((shown.kind, &*shown.reason), (PeerRefusalKind::Cluster, words));
@@ -42,7 +42,7 @@ async fn a_peer_that_this_node_refuses_each_time_is_logged_once() {
         speaker.is_hung_up().await;
     }
     let told = a.for_a_while(Duration::from_millis(100)).await;
-    let refusals = told.iter().filter(|arrival| matches!(arrival, Arrival::Refused { .. }));
+    let refusals = told.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{told:?}");
     assert_eq!(a.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::Cluster);
 }
@@ -62,7 +62,7 @@ async fn a_peer_that_is_down_costs_few_attempts_and_one_line() {
     let bound = 20 + 4 * begin.elapsed().as_secs();
     assert!(attempts <= bound, "{attempts} attempts");
     assert_eq!(lines_with(&["unreachable", &at.to_string()]), 1);
-    assert_eq!(a.for_a_while(Duration::from_millis(10)).await, [Arrival::Unreachable(NodeId(2))]);
+    assert_eq!(a.for_a_while(Duration::from_millis(10)).await, [TransportEvent::Unreachable(NodeId(2))]);
     println!("{attempts} attempts in {:?}", begin.elapsed());
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use consensus_api::{
-    Arrival, ClusterName, EngineName, Identity, Lane, NodeId, PeerRefusalKind, StoreId, Transport,
+    ClusterName, EngineName, Identity, Lane, NodeId, PeerRefusalKind, StoreId, Transport, TransportEvent,
 };
 use tokio::net::TcpListener;
 
@@ -34,7 +34,7 @@ async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, wor
     }
     for member in [&mut a, &mut b] {
         for arrival in member.for_a_while(A_WHILE).await {
-            assert!(matches!(arrival, Arrival::Unreachable(_)), "{arrival:?} came after the refusal");
+            assert!(matches!(arrival, TransportEvent::Unreachable(_)), "{arrival:?} came after the refusal");
         }
     }
 }
@@ -82,7 +82,7 @@ async fn another_node_at_this_address() {
     assert!(told[1].contains("node 3 is not among the peers of node 1"), "{told:?}");
     for member in [&mut a, &mut c] {
         let later = member.for_a_while(A_WHILE).await;
-        assert!(later.iter().all(|arrival| matches!(arrival, Arrival::Unreachable(_))), "{later:?}");
+        assert!(later.iter().all(|arrival| matches!(arrival, TransportEvent::Unreachable(_))), "{later:?}");
     }
 }
 
@@ -101,8 +101,9 @@ async fn our_own_id() {
     }
     // The member dials itself under the name of node 2, too, which is no different.
     let later = a.for_a_while(A_WHILE).await;
-    let told =
-        later.iter().filter(|arrival| matches!(arrival, Arrival::Refused { peer: Some(NodeId(1)), .. }));
+    let told = later
+        .iter()
+        .filter(|arrival| matches!(arrival, TransportEvent::Refused { peer: Some(NodeId(1)), .. }));
     assert_eq!(told.count(), 1, "{later:?}");
 }
 
@@ -192,7 +193,7 @@ async fn a_caller_of_another_version() {
     assert!(reason.contains("node 2 speaks the protocol versions 2 to 9, node 1 1 to 1"), "{reason}");
     assert_eq!(shown(&a), Some(PeerRefusalKind::Version));
     let later = a.for_a_while(A_WHILE).await;
-    assert!(!later.iter().any(|arrival| matches!(arrival, Arrival::Refused { .. })), "{later:?}");
+    assert!(!later.iter().any(|arrival| matches!(arrival, TransportEvent::Refused { .. })), "{later:?}");
     // A peer that also supports our version is accepted, whatever a later version appends to its hello.
     let mut speaker = Speaker::dial(address).await;
     let mut from_the_future = hello([1, 9], &newer, 1);

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Arrival, ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, Reach, StoreId, Transport,
+    ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
+    TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Options, Tcp};
 use tokio::net::{TcpListener, TcpSocket};
@@ -118,8 +119,8 @@ impl Member {
     /// Two members that have met.
     pub(crate) async fn connected_pair(options: Options) -> (Self, Self) {
         let (mut a, mut b) = Self::pair(options).await;
-        a.until(&Arrival::Connected(NodeId(2))).await;
-        b.until(&Arrival::Connected(NodeId(1))).await;
+        a.until(&TransportEvent::Connected(NodeId(2))).await;
+        b.until(&TransportEvent::Connected(NodeId(1))).await;
         (a, b)
     }
 
@@ -127,19 +128,19 @@ impl Member {
         self.tcp.send(NodeId(to), lane, frame.clone()).unwrap();
     }
 
-    pub(crate) async fn next(&mut self) -> Arrival {
+    pub(crate) async fn next(&mut self) -> TransportEvent {
         let next = poll_fn(|cx| self.tcp.poll_arrival(cx));
         timeout(PATIENCE, next).await.expect("something arrives")
     }
 
     /// Waits for an arrival, whatever comes before.
-    pub(crate) async fn until(&mut self, awaited: &Arrival) {
+    pub(crate) async fn until(&mut self, awaited: &TransportEvent) {
         while self.next().await != *awaited {}
     }
 
     /// Waits until frames get through to its first peer.
     pub(crate) async fn until_open(&self) {
-        while self.tcp.peers()[0].reach != Reach::Open {
+        while self.tcp.peers()[0].reach != ConnectionState::Open {
             sleep(Duration::from_millis(1)).await;
         }
     }
@@ -147,7 +148,7 @@ impl Member {
     /// The next frame, whatever else comes before.
     pub(crate) async fn frame(&mut self) -> (NodeId, Frame) {
         loop {
-            if let Arrival::Frame { from, frame } = self.next().await {
+            if let TransportEvent::Frame { from, frame } = self.next().await {
                 return (from, frame);
             }
         }
@@ -156,7 +157,7 @@ impl Member {
     /// The next refusal, whatever else comes before.
     pub(crate) async fn refusal(&mut self) -> (Option<NodeId>, String) {
         loop {
-            if let Arrival::Refused { peer, reason } = self.next().await {
+            if let TransportEvent::Refused { peer, reason } = self.next().await {
                 return (peer, reason);
             }
         }
@@ -171,7 +172,7 @@ impl Member {
     }
 
     /// All that arrives within a while.
-    pub(crate) async fn for_a_while(&mut self, wait: Duration) -> Vec<Arrival> {
+    pub(crate) async fn for_a_while(&mut self, wait: Duration) -> Vec<TransportEvent> {
         let mut arrivals = Vec::new();
         let gather = async {
             loop {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Arrival, Lane, NodeId, PeerRefusalKind, Reach, Transport};
+use consensus_api::{ConnectionState, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Options, Tcp};
 
 use crate::journal::lines_with;
@@ -17,7 +17,7 @@ async fn a_peer_is_found_at_the_address_given_at_the_start() {
     let mut a = Member::start(a, &identity(1), &peers, options());
     a.tcp.set_address(NodeId(2), &before.to_string());
     let mut b = Member::start(b, &identity(2), &peers, options());
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.until_open().await;
     a.talk(&mut b).await;
     assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string());
@@ -36,7 +36,7 @@ async fn another_member_at_the_old_address_is_no_hindrance() {
     let mut a = Member::start(a, &identity(1), &peers[..2], options());
     a.tcp.set_address(NodeId(2), &peers[2].1.to_string());
     let mut b = Member::start(b, &identity(2), &peers, options());
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.until_open().await;
     a.talk(&mut b).await;
 }
@@ -50,10 +50,10 @@ async fn an_address_that_was_set_and_leads_to_the_peer_counts() {
     let mut b = Member::attach(b.with_peers(2, [(1, "127.0.0.1:0")]).with_options(options()), &identity(2));
     let a = listen().await.with_peers(1, [(2, given)]).with_options(options());
     let mut a = Member::attach(a, &identity(1));
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.tcp.set_address(NodeId(2), &set);
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Data, &frame(b"there"));
     assert_eq!(b.frame().await, (NodeId(1), frame(b"there")));
     assert_eq!(*a.tcp.peers()[0].address, *set);
@@ -99,12 +99,12 @@ async fn the_loss_and_return_of_a_peer_are_logged_once() {
     }
     let shown = a.tcp.peers().remove(0);
     let why = shown.refusal.unwrap();
-    assert_eq!((shown.reach, why.kind), (Reach::Closed, PeerRefusalKind::OutOfReach));
+    assert_eq!((shown.reach, why.kind), (ConnectionState::Closed, PeerRefusalKind::OutOfReach));
     assert!(why.reason.contains("refused"), "{}", why.reason);
     drop(held);
     let b = crate::reconnects::listen_again(gone).await;
     let _b = Member::start(b, &identity(2), &[(1, at_a)], options);
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     assert_eq!((lines("out of reach"), lines("reconnected")), (1, 1));
     assert_eq!(a.tcp.peers()[0].refusal, None);
 }

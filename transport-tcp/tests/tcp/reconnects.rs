@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use consensus_api::{
-    Arrival, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, Reach, SendError, Transport,
+    ConnectionState, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, SendError, Transport,
+    TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Options, Tcp};
 
@@ -27,11 +28,11 @@ async fn a_peer_restarts() {
     let (a_at, b_at) = (a.tcp.local_addr(), b.tcp.local_addr());
     drop(b);
     for incarnation in 0..3u8 {
-        a.until(&Arrival::Unreachable(NodeId(2))).await;
+        a.until(&TransportEvent::Unreachable(NodeId(2))).await;
         let stale = a.tcp.send(NodeId(2), Lane::Control, frame(b"stale"));
         assert_eq!(stale, Err(SendError::Unreachable));
         let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], options());
-        a.until(&Arrival::Connected(NodeId(2))).await;
+        a.until(&TransportEvent::Connected(NodeId(2))).await;
         a.send(2, Lane::Control, &frame(&[incarnation]));
         assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
         b.send(1, Lane::Control, &frame(&[incarnation]));
@@ -45,13 +46,13 @@ async fn a_peer_that_starts_is_dialled_at_once_however_long_the_backoff_is() {
     let patient = Options { reconnect_wait_min: day, reconnect_wait_max: day, ..options() };
     let (held, b_at) = nowhere();
     let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], patient);
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(held);
     for _ in 0..2 {
         let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], options());
-        a.until(&Arrival::Connected(NodeId(2))).await;
+        a.until(&TransportEvent::Connected(NodeId(2))).await;
         drop(b);
-        a.until(&Arrival::Unreachable(NodeId(2))).await;
+        a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     }
 }
 
@@ -62,7 +63,7 @@ async fn a_peer_that_never_started_is_reported_unreachable_once() {
     let mut a = Member::attach(listen().await.with_peers(1, &peers).with_options(options()), &identity(1));
     let mut told = [a.next().await, a.next().await];
     told.sort_by_key(|arrival| format!("{arrival:?}"));
-    assert_eq!(told, [Arrival::Unreachable(NodeId(2)), Arrival::Unreachable(NodeId(3))]);
+    assert_eq!(told, [TransportEvent::Unreachable(NodeId(2)), TransportEvent::Unreachable(NodeId(3))]);
     assert_eq!(a.for_a_while(Duration::from_millis(100)).await, []);
 }
 
@@ -84,10 +85,10 @@ async fn a_peer_that_vanishes_silently_is_detected() {
     // Its system still accepts bytes, but no process answers a ping.
     let me = identity(2);
     let mut answered = Speaker::answer(&b, &me, 1).await;
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     // On the connection the other way, nothing comes.
     let mut dialled = Speaker::greet(a.tcp.local_addr(), &me, 1).await;
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     assert_eq!(answered.hear().await.unwrap().kind, PING);
     answered.is_hung_up().await;
     dialled.is_hung_up().await;
@@ -102,7 +103,7 @@ async fn a_peer_that_takes_nothing_is_found_out() {
     for _ in 0..60 {
         a.send(2, Lane::Data, &large);
     }
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
 }
 
 #[tokio::test]
@@ -115,7 +116,10 @@ async fn an_idle_connection_stays() {
     assert_eq!(a.for_a_while(Duration::from_secs(1)).await, []);
     assert_eq!(b.for_a_while(Duration::from_millis(1)).await, []);
     a.send(2, Lane::Data, &frame(b"on the same connection"));
-    assert_eq!(b.next().await, Arrival::Frame { from: NodeId(1), frame: frame(b"on the same connection") });
+    assert_eq!(
+        b.next().await,
+        TransportEvent::Frame { from: NodeId(1), frame: frame(b"on the same connection") }
+    );
 }
 
 #[tokio::test]
@@ -139,7 +143,7 @@ async fn a_lost_bulk_connection_disturbs_no_other_lane() {
     let me = identity(2);
     let (mut a, b) = Member::dialling(options()).await;
     let mut consensus = Speaker::answer(&b, &me, 1).await;
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Bulk, &frame(b"chunk"));
     let (stream, _) = b.accept().await.unwrap();
     drop(stream);
@@ -155,7 +159,7 @@ async fn a_dropped_transport_leaves_nothing_behind() {
     let mut silent = Speaker::dial(a_at).await;
     drop(a);
     silent.is_hung_up().await;
-    b.until(&Arrival::Unreachable(NodeId(1))).await;
+    b.until(&TransportEvent::Unreachable(NodeId(1))).await;
     drop(listen_again(a_at).await);
 }
 
@@ -211,7 +215,7 @@ async fn a_peer_joins_moves_and_is_forgotten() {
     let mut b = Member::start(b, &me, &[(1, a_at)], options());
     assert!(b.refusal().await.1.contains("node 2 is not among the peers of node 1"));
     a.tcp.set_address(NodeId(2), &first.to_string());
-    a.until(&Arrival::Connected(NodeId(2))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Data, &frame(b"welcome"));
     assert_eq!(b.frame().await.1, frame(b"welcome"));
     b.until_open().await;
@@ -220,7 +224,7 @@ async fn a_peer_joins_moves_and_is_forgotten() {
     // It moves while its old process still runs.
     let again = listen().await;
     a.tcp.set_address(NodeId(2), &again.local_addr().to_string());
-    a.until(&Arrival::Unreachable(NodeId(2))).await;
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(b);
     let mut moved = Member::start(again, &me, &[(1, a_at)], options());
     a.until_open().await;
@@ -236,10 +240,10 @@ async fn a_peer_joins_moves_and_is_forgotten() {
     a.tcp.forget(NodeId(2));
     assert_eq!(a.tcp.send(NodeId(2), Lane::Data, frame(b"")), Err(SendError::UnknownPeer));
     assert_eq!(a.tcp.peers(), []);
-    moved.until(&Arrival::Unreachable(NodeId(1))).await;
+    moved.until(&TransportEvent::Unreachable(NodeId(1))).await;
     assert!(moved.refusal().await.1.contains("node 2 is not among the peers of node 1"));
     a.tcp.set_address(NodeId(2), &shown[0].address);
-    moved.until(&Arrival::Connected(NodeId(1))).await;
+    moved.until(&TransportEvent::Connected(NodeId(1))).await;
 }
 
 #[tokio::test]
@@ -250,9 +254,12 @@ async fn the_state_of_every_connection_is_shown() {
     let mut a = Member::start(listen().await, &identity(1), &peers, options());
     let shown = a.tcp.peers();
     assert_eq!(shown.iter().map(|peer| peer.peer).collect::<Vec<_>>(), [NodeId(2), NodeId(3)]);
-    assert!(shown.iter().all(|peer| peer.reach == Reach::Untried && !peer.calls));
-    a.until(&Arrival::Unreachable(NodeId(3))).await;
-    assert_eq!((a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address), (Reach::Closed, &*gone.to_string()));
+    assert!(shown.iter().all(|peer| peer.reach == ConnectionState::Untried && !peer.calls));
+    a.until(&TransportEvent::Unreachable(NodeId(3))).await;
+    assert_eq!(
+        (a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address),
+        (ConnectionState::Closed, &*gone.to_string())
+    );
     // Another engine answers: refused, and shown so until it is the right one.
     let b_at = b.local_addr();
     let wrong = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
@@ -264,8 +271,8 @@ async fn the_state_of_every_connection_is_shown() {
     assert!(refusal.reason.contains("run one engine on all nodes"), "{}", refusal.reason);
     drop(b);
     let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], options());
-    a.until(&Arrival::Connected(NodeId(2))).await;
-    b.until(&Arrival::Connected(NodeId(1))).await;
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
+    b.until(&TransportEvent::Connected(NodeId(1))).await;
     let shown = &a.tcp.peers()[0];
-    assert_eq!((shown.reach, shown.calls, &shown.refusal), (Reach::Open, true, &None));
+    assert_eq!((shown.reach, shown.calls, &shown.refusal), (ConnectionState::Open, true, &None));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Arrival, NodeId, PeerRefusalKind, Transport};
+use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Secret, Tcp};
 
 use crate::member::{Member, frame, identity, listen, nowhere, options};
@@ -37,7 +37,7 @@ async fn refuse_each_other(mut members: [Member; 2], words: &str) {
     }
     for member in &mut members {
         for arrival in member.for_a_while(A_WHILE).await {
-            let expected = matches!(arrival, Arrival::Unreachable(_) | Arrival::Refused { .. });
+            let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
             assert!(expected, "{arrival:?} came after the refusal");
         }
     }
@@ -73,8 +73,8 @@ async fn a_secret_is_the_same_however_it_was_saved() {
     std::fs::remove_file(&file).unwrap();
     for theirs in [secret(SAME), Secret::new(&saved).unwrap()] {
         let [mut a, mut b] = pair([Some(ours.clone()), Some(theirs)]).await;
-        a.until(&Arrival::Connected(NodeId(2))).await;
-        b.until(&Arrival::Connected(NodeId(1))).await;
+        a.until(&TransportEvent::Connected(NodeId(2))).await;
+        b.until(&TransportEvent::Connected(NodeId(1))).await;
         a.talk(&mut b).await;
     }
 }

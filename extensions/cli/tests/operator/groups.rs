@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::{
-    Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig, Error, FileLogConfig, FileLogs,
-    Host, LocalNetwork, Node, Permission, Raft, Remote, Secret, Tcp,
+    Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig, Error, FileLogConfig, Host,
+    LocalNetwork, Node, Permission, Raft, Remote, Secret, SharedFileLog, Tcp,
 };
 use serde_json::{Value, from_str, json};
 use tests::sum::Sum;
@@ -29,7 +29,7 @@ async fn machines(folder: &Path) -> (Vec<Machine>, String) {
     let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
     for (id, socket) in sockets {
         let config = FileLogConfig::default().segment_bytes(256 << 10);
-        let logs = FileLogs::open_with_config(folder.join(id.to_string()), config).unwrap();
+        let logs = SharedFileLog::open_with_config(folder.join(id.to_string()), config).unwrap();
         let host = Host::builder("counters", id).storage(logs).transport(socket.with_peers(id, &peers));
         let host = host.engine::<Raft>().start().unwrap();
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
@@ -168,7 +168,8 @@ async fn the_groups_of_hosts_are_listed() {
 #[tokio::test]
 async fn the_log_of_a_group_is_examined_and_errors_are_json() {
     let folder = tempfile::tempdir().unwrap();
-    let logs = FileLogs::open_with_config(folder.path(), FileLogConfig::default().segment_bytes(256 << 10));
+    let logs =
+        SharedFileLog::open_with_config(folder.path(), FileLogConfig::default().segment_bytes(256 << 10));
     let host =
         Host::builder("counters", 1).storage(logs.unwrap()).transport(LocalNetwork::new().transport(1));
     let host = host.engine::<Raft>().start().unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{Error, Index, Membership, MembershipError, NodeId, Reach, Role, StateMachine};
+use consensus_api::{ConnectionState, Error, Index, Membership, MembershipError, NodeId, Role, StateMachine};
 use node::{Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -127,7 +127,8 @@ impl<S: StateMachine> Task<S> {
     fn note_moves(&mut self, status: &Status) {
         let mut unconfirmed = BTreeMap::new();
         for (node, address) in self.autopilot.unconfirmed() {
-            let dialled = status.connections.iter().find(|it| it.peer == node && it.reach == Reach::Closed);
+            let dialled =
+                status.connections.iter().find(|it| it.peer == node && it.reach == ConnectionState::Closed);
             let Some(old) = dialled.map(|it| &*it.address).filter(|old| *old != address) else { continue };
             if self.unconfirmed.get(&node).is_none_or(|noted| noted != address) {
                 self.node.note(format!(
@@ -242,7 +243,8 @@ impl<S: StateMachine> Task<S> {
 }
 
 fn is_connected(status: &Status, node: NodeId) -> bool {
-    node == status.node || status.connections.iter().any(|it| it.peer == node && it.reach == Reach::Open)
+    node == status.node
+        || status.connections.iter().any(|it| it.peer == node && it.reach == ConnectionState::Open)
 }
 
 /// The members once a learner has taken the place of a voter.

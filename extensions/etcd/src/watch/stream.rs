@@ -17,7 +17,7 @@ use tonic::{Status, Streaming};
 use crate::accounts::Accounts;
 use crate::kv::key_range;
 use crate::member::{Member, signed};
-use crate::standing::Standing;
+use crate::standing::Availability;
 use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
 use crate::watch::answer::Answer;
 use crate::watch::feed::{Notice, Wish};
@@ -56,10 +56,11 @@ impl WatchStream {
     pub(super) fn new(member: Member, requests: Streaming<WatchRequest>, needs_leader: bool) -> Self {
         let mut standing = member.standing();
         let end = async move {
-            let is_over =
-                |now: &Standing| *now == Standing::Stopped || needs_leader && *now == Standing::Leaderless;
+            let is_over = |now: &Availability| {
+                *now == Availability::Stopped || needs_leader && *now == Availability::Leaderless
+            };
             match standing.wait_for(is_over).await.as_deref() {
-                Ok(Standing::Leaderless) => no_leader(),
+                Ok(Availability::Leaderless) => no_leader(),
                 _ => stopped(),
             }
         };

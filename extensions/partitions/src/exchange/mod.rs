@@ -13,7 +13,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Arrival, Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport};
+use consensus_api::{
+    Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport, TransportEvent,
+};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
@@ -98,7 +100,7 @@ impl Exchange {
         self.channel().as_mut().ok_or(SendError::Unreachable)?.send(to, lane, frame)
     }
 
-    pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<Arrival> {
+    pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx))
     }
 

@@ -1,7 +1,7 @@
 //! What a [`Shard`] is asked, and what it answers. The user's part keeps its own byte form, behind a short header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Form, Index, Payload, PayloadError};
+use consensus_api::{Index, Payload, PayloadError, PayloadSchema};
 use node::{Node, ReadLevel};
 
 use crate::error::Error;
@@ -95,7 +95,7 @@ impl<C: Payload> Payload for Order<C> {
         Ok(self.bytes)
     }
 
-    fn form() -> Form {
+    fn form() -> PayloadSchema {
         C::form()
     }
 }

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId};
-use node::{Host, LocalNetwork, MemoryLogs, NodeConfig};
+use node::{Host, LocalNetwork, NodeConfig, SharedMemoryLog};
 use quorate::{Raft, Tcp};
-use storage_file::{FileLogConfig, FileLogs};
+use storage_file::{FileLogConfig, SharedFileLog};
 
 use super::actors::all_keys;
 use super::table::{Append, Look, Rows, Table};
@@ -32,7 +32,7 @@ fn in_memory(count: u64) -> Vec<TestHost> {
     let network = LocalNetwork::new();
     let start = |id| {
         let host =
-            Host::<()>::builder("table", id).storage(MemoryLogs::new()).transport(network.transport(id));
+            Host::<()>::builder("table", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
         host.engine::<Raft>().group_config(groups()).start().unwrap()
     };
     (1..=count).map(start).collect()
@@ -148,7 +148,7 @@ async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>
         let is_known = |other: u64| other == id || other <= if id == 5 { 3 } else { 4 };
         let peers = addresses.iter().filter(|(other, _)| is_known(**other));
         let peers: Vec<(u64, &str)> = peers.map(|(other, address)| (*other, address.as_str())).collect();
-        let logs = FileLogs::open_with_config(
+        let logs = SharedFileLog::open_with_config(
             folder.join(id.to_string()),
             FileLogConfig::default().segment_bytes(1 << 20),
         );

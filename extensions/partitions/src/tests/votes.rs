@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, NodeId, Op, Recovered, RecoveredGroups,
-    Room, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, NodeId, Op, Recovered,
+    RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
 use super::laws::{History, VOTES};
@@ -117,7 +117,7 @@ impl<L: LogStorage> LogStorage for Witnessed<L> {
         polled
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.log.room()
     }
 

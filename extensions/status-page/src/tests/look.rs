@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use ::tests::browser::Browser;
-use consensus_api::{Index, Membership, NodeId, Reach};
+use consensus_api::{ConnectionState, Index, Membership, NodeId};
 use node::Status;
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -58,7 +58,10 @@ const MARKUP: &str = "<img src=x onerror=\"window.broken=1\"><b>bold</b>";
 
 /// A status with markup in every text that comes from the cluster.
 fn with_markup() -> Scripted {
-    let mut connections = vec![connection(2, Reach::Closed, Some(MARKUP)), connection(3, Reach::Open, None)];
+    let mut connections = vec![
+        connection(2, ConnectionState::Closed, Some(MARKUP)),
+        connection(3, ConnectionState::Open, None),
+    ];
     connections[0].address = MARKUP.into();
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let membership = members.with_address(NodeId(3), MARKUP).unwrap();

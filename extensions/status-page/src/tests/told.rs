@@ -1,6 +1,6 @@
 //! What is said of a status.
 
-use consensus_api::{Index, Membership, NodeId, Reach, Role, StoreId};
+use consensus_api::{ConnectionState, Index, Membership, NodeId, Role, StoreId};
 use node::{Status, StoreRefusal};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -79,7 +79,7 @@ fn a_node_that_does_not_serve_says_why_once() {
 #[test]
 fn voters_that_are_replaced_need_a_majority_too() {
     let membership = Membership::new([1, 2, 3].map(NodeId), [1, 4, 5].map(NodeId), []).unwrap();
-    let connections = [2, 3, 4].map(|peer| connection(peer, Reach::Open, None)).to_vec();
+    let connections = [2, 3, 4].map(|peer| connection(peer, ConnectionState::Open, None)).to_vec();
     let joint = Status { membership, connections, ..leader() };
     assert_eq!(told_when_ready(&joint)["failures_tolerated"], 0);
     let members = Membership::of_voters([NodeId(1)]).unwrap();

@@ -8,7 +8,7 @@ use consensus_api::{Engine, NodeId};
 use node::{Choice, Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
-use storage_file::FileLogs;
+use storage_file::SharedFileLog;
 use storage_file::faulty::FaultPlan;
 use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
@@ -105,7 +105,7 @@ pub(super) struct World {
 type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Resting);
 
 async fn open<E: Engine + Choice>(
-    boot: Boot<FileLogs>,
+    boot: Boot<SharedFileLog>,
     fates: &Fates,
     is_hashed: bool,
 ) -> Result<Opened, BootError> {

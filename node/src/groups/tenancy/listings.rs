@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
-use consensus_api::{Engine, Generation, GroupId, Index, NodeId, Standing, Time};
+use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
 
 use crate::groups::bundle::HEARTBEAT_BYTES_MAX;
 use crate::groups::exchange::Peers;
@@ -20,7 +20,7 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    fn is_followed(self, standing: &Standing) -> bool {
+    fn is_followed(self, standing: &EngineStatus) -> bool {
         standing.generation == self.generation && standing.leader == Some(self.generation.node)
     }
 }
@@ -71,7 +71,7 @@ impl Tenancy {
     }
 
     /// Whether a leader rests whose host vouches for it, and this follower is where it says. Asks the leader to wake if it is elsewhere.
-    pub(super) fn is_as_listed(&mut self, standing: &Standing, now: Time) -> bool {
+    pub(super) fn is_as_listed(&mut self, standing: &EngineStatus, now: Time) -> bool {
         let Some(listed) = self.listed else {
             self.wake_at = Time::MAX;
             return false;
@@ -100,7 +100,7 @@ impl Tenancy {
         if self.lists {
             return true;
         }
-        let (post, Standing { generation, commit, .. }) = (&self.claim.0, replica.standing());
+        let (post, EngineStatus { generation, commit, .. }) = (&self.claim.0, replica.standing());
         let others =
             replica.engine().membership().members().filter(|member| *member != post.exchange.settings.node);
         let heartbeat =

@@ -58,7 +58,7 @@ fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
     let of_members = [
         (PeerMessage::MembersWanted, "10"),
         (PeerMessage::Members(Membership::default()), "11 01 00000000 00000000 00000000 00000000"),
-        (PeerMessage::Form(Form::of::<u8>()), "12 01 01 01 06"),
+        (PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()), "12 01 01 01 06"),
     ];
     others().into_iter().chain(of_operators()).chain(of_clocks).chain(of_members).chain(to_nobody).collect()
 }

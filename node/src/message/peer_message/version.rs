@@ -31,7 +31,7 @@ pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
     if padding == PADDING { Ok(PeerMessage::Hello) } else { Err(MessageError("an unknown hello")) }
 }
 
-/// 8 bytes for the version, 1 for `asks`, 3 that are 0, and 4 for the [digest](consensus_api::Form::digest) of the form of commands.
+/// 8 bytes for the version, 1 for `asks`, 3 that are 0, and 4 for the [digest](consensus_api::PayloadSchema::digest) of the form of commands.
 pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, form: u32) {
     out.put_u128_le(VERSION_MARK.0);
     out.put_u8(2);

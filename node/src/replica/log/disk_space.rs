@@ -1,29 +1,29 @@
-//! [`DiskSpace`]: while the disk is full, a node proposes nothing new, and hands over leadership if the engine can.
+//! [`DiskSpaceMonitor`]: while the disk is full, a node proposes nothing new, and hands over leadership if the engine can.
 //!
 //! Entries accepted before are still written, and so are those of other leaders, until only the room is left that the log reserves for
 //! hard state and compactions. From then on messages with commands count as lost. The log is written in order, so a command without room
 //! would block the node's votes, and the compactions that make room again.
 
 use consensus_api::mutation::mutated;
-use consensus_api::{Entry, EntryKind, Room, Time};
+use consensus_api::{DiskSpace, Entry, EntryKind, Time};
 
 use crate::replica::context::Context;
 
 /// Whether the log has room for more entries.
 #[derive(Debug)]
-pub(crate) struct DiskSpace {
-    room: Room,
+pub(crate) struct DiskSpaceMonitor {
+    room: DiskSpace,
     /// When this node next offers leadership to another member.
     offer_at: Time,
 }
 
-impl DiskSpace {
+impl DiskSpaceMonitor {
     pub(crate) const fn new() -> Self {
-        Self { room: Room::Ample, offer_at: Time::ZERO }
+        Self { room: DiskSpace::Ample, offer_at: Time::ZERO }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.room != Room::Ample
+        self.room != DiskSpace::Ample
     }
 
     /// Whether the log can take entries from another member.
@@ -32,10 +32,10 @@ impl DiskSpace {
             return true;
         }
         let is_large = |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
-        self.room != Room::Spent || !entries.iter().any(is_large)
+        self.room != DiskSpace::Spent || !entries.iter().any(is_large)
     }
 
-    pub(crate) fn set_room(&mut self, room: Room, cx: &mut Context) {
+    pub(crate) fn set_room(&mut self, room: DiskSpace, cx: &mut Context) {
         if self.room == room {
             return; // nearly always
         }
@@ -69,14 +69,14 @@ mod tests {
 
     #[test]
     fn a_leader_offers_leadership_from_time_to_time_while_its_disk_is_full() {
-        let (mut leader, mut space) = (context(1), DiskSpace::new());
+        let (mut leader, mut space) = (context(1), DiskSpaceMonitor::new());
         assert!(!space.offers_leadership(&leader));
-        space.set_room(Room::Scarce, &mut leader);
+        space.set_room(DiskSpace::Scarce, &mut leader);
         assert!(space.offers_leadership(&leader) && !space.offers_leadership(&leader));
         assert_eq!(space.next_offer(&context(2)), Time::MAX, "a follower has none to offer");
         leader.now = space.next_offer(&leader);
         assert!(space.offers_leadership(&leader));
-        space.set_room(Room::Ample, &mut leader);
+        space.set_room(DiskSpace::Ample, &mut leader);
         assert!(!space.is_full() && space.next_offer(&leader) == Time::MAX);
         assert_eq!(leader.notes.texts().len(), 2, "{:?}", leader.notes.texts());
     }

@@ -9,7 +9,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Effects, Index, Op, Time};
 
 use self::cache::Cache;
-use self::disk_space::DiskSpace;
+use self::disk_space::DiskSpaceMonitor;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
 use crate::options::NodeConfig;
@@ -23,7 +23,7 @@ pub(crate) struct LogState<M> {
     pub(crate) cache: Cache,
     pub(crate) writes: WritePipeline<M>,
     pub(crate) blocks: EntryBlocks,
-    pub(crate) disk_space: DiskSpace,
+    pub(crate) disk_space: DiskSpaceMonitor,
     /// If a write is under way, the disk has reported nothing since then.
     pub(crate) disk_silent_since: Time,
 }
@@ -36,7 +36,7 @@ impl<M> LogState<M> {
             cache: Cache::new(options.cache_bytes_max),
             writes: WritePipeline::default(),
             blocks: EntryBlocks::default(),
-            disk_space: DiskSpace::new(),
+            disk_space: DiskSpaceMonitor::new(),
             disk_silent_since: Time::ZERO,
         }
     }

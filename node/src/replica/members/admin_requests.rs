@@ -12,7 +12,7 @@ pub(crate) mod quorum_check;
 use std::collections::BTreeMap;
 
 use consensus_api::{
-    Capabilities, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal, Role, Standing, Time,
+    Capabilities, EngineStatus, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal, Role, Time,
 };
 
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
@@ -210,7 +210,7 @@ impl AdminRequests {
 
     /// Repeats the requests that the current leader was handed and has not answered: they, or the answers, may be lost.
     fn repeat(&mut self, cx: &mut Context) {
-        let Standing { generation, leader, .. } = cx.standing;
+        let EngineStatus { generation, leader, .. } = cx.standing;
         let leader = leader.filter(|leader| *leader != cx.identity.node);
         for (sequence, waiting) in &mut self.waiting {
             if waiting.handed.is_some() && cx.now >= waiting.repeat_at {

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use consensus_api::{Generation, Membership, NodeId, Role, Standing};
+use consensus_api::{EngineStatus, Generation, Membership, NodeId, Role};
 
 use crate::replica::context::Context;
 use crate::replica::members::Members;
@@ -23,7 +23,7 @@ struct Steady {
     upgrade_changes: u64,
 }
 
-const fn leadership(standing: &Standing) -> (Role, Generation, Option<NodeId>) {
+const fn leadership(standing: &EngineStatus) -> (Role, Generation, Option<NodeId>) {
     (standing.role, standing.generation, standing.leader)
 }
 
@@ -47,7 +47,7 @@ impl<O> WatchedMembers<O> {
 
     /// The engine has taken a step.
     #[inline]
-    pub(crate) fn follow(&mut self, standing: &Standing, in_force: &Membership) {
+    pub(crate) fn follow(&mut self, standing: &EngineStatus, in_force: &Membership) {
         self.steady.take_if(|it| it.leadership != leadership(standing) || !it.in_force.is_clone_of(in_force));
     }
 

@@ -9,7 +9,7 @@ mod forms;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Form, Membership, NodeId, Role, Time};
+use consensus_api::{Membership, NodeId, PayloadSchema, Role, Time};
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
@@ -186,7 +186,7 @@ impl Versions {
         // A member with another version may well have other commands.
         let is_alike = version.machine == self.own.machine;
         if self.forms.hear(cx.now, from, if is_alike { form } else { 0 }) {
-            cx.send(from, PeerMessage::Form(Form::clone(self.forms.own())));
+            cx.send(from, PeerMessage::PayloadSchema(PayloadSchema::clone(self.forms.own())));
         }
         if asks {
             self.send_version(from, false, cx);

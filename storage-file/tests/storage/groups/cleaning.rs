@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use consensus_api::{GroupId, LogStorage, Room};
+use consensus_api::{DiskSpace, GroupId, LogStorage};
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 
@@ -145,7 +145,7 @@ fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
     host.churn(BUSY, 300);
     host.submit(BUSY, vote(1)).unwrap();
     host.work().unwrap();
-    assert_eq!(host.start(1).unwrap().log.room(), Room::Ample);
+    assert_eq!(host.start(1).unwrap().log.room(), DiskSpace::Ample);
     disk.crash();
     assert_eq!(Host::on(&disk).entries(1).unwrap(), [entry(1, 1, 20)]);
 }
@@ -180,7 +180,7 @@ fn on_a_full_disk_small_groups_are_copied_only_once_all_fit() {
     let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
     (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));
     plan.set_room(Some(0));
-    while host.start(1).unwrap().log.room() == Room::Ample {
+    while host.start(1).unwrap().log.room() == DiskSpace::Ample {
         host.churn(BUSY, 1);
     }
     assert!((1..=6).all(|group| host.overdue.contains(&GroupId(group))), "{:?}", host.overdue);

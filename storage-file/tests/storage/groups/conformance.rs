@@ -8,7 +8,7 @@ use consensus_api::{
 };
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLogConfig, FileLogs, FileReader, GroupLog};
+use quorate_storage_file::{FileLogConfig, FileReader, GroupLog, SharedFileLog};
 use testkit::conformance;
 
 use super::host::small;
@@ -19,12 +19,12 @@ struct Tenant {
     group: GroupId,
     /// Its own, and the neighbour's.
     attached: Option<[GroupLog; 2]>,
-    logs: FileLogs,
+    logs: SharedFileLog,
 }
 
 impl Tenant {
     fn open(folder: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
-        Ok(Self { group: GroupId(group), attached: None, logs: FileLogs::open_in(folder, config)? })
+        Ok(Self { group: GroupId(group), attached: None, logs: SharedFileLog::open_in(folder, config)? })
     }
 
     fn own(&self) -> &GroupLog {

@@ -1,4 +1,4 @@
-//! [`Host`]: drives [`FileLogs`] as a host does, without a runtime.
+//! [`Host`]: drives [`SharedFileLog`] as a host does, without a runtime.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use consensus_api::{
 use futures::FutureExt;
 use quorate_storage_file::disk::{Folder, RealFolder};
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLogConfig, FileLogs, GroupLog};
+use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};
 
 use crate::harness::*;
 
@@ -32,7 +32,7 @@ pub(crate) struct Running {
 
 pub(crate) struct Host {
     pub(crate) running: BTreeMap<u32, Running>,
-    pub(crate) logs: FileLogs,
+    pub(crate) logs: SharedFileLog,
     pub(crate) recovered: RecoveredGroups,
     /// Every group that was reported overdue, as often as it was.
     pub(crate) overdue: Vec<GroupId>,
@@ -44,7 +44,7 @@ pub(crate) fn no_waker() -> Context<'static> {
 
 impl Host {
     pub(crate) fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
-        let mut logs = FileLogs::open_in(folder, config)?;
+        let mut logs = SharedFileLog::open_in(folder, config)?;
         let recovered = logs.attach(&identity())?;
         Ok(Self { running: BTreeMap::new(), logs, recovered, overdue: Vec::new() })
     }

@@ -2,7 +2,7 @@
 
 use consensus_api::{GroupId, GroupStorage, LogStorage, LogSummary, StorageError};
 use futures::FutureExt;
-use quorate_storage_file::FileLogs;
+use quorate_storage_file::SharedFileLog;
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use super::host::*;
@@ -122,7 +122,7 @@ fn a_handle_of_snapshots_does_not_keep_the_folder_locked() {
 fn wrong_use_is_refused_and_harms_no_other_group() {
     let disk = SimulatedDisk::new(6);
     let refusal = |result: Result<(), StorageError>| result.unwrap_err().to_string();
-    let mut logs = FileLogs::open_in(disk.folder(FOLDER), small()).unwrap();
+    let mut logs = SharedFileLog::open_in(disk.folder(FOLDER), small()).unwrap();
     assert!(refusal(logs.log(GroupId(1)).map(drop)).contains("must be attached"));
     drop(logs);
     let mut host = Host::on(&disk);

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::task::Poll;
 
-use consensus_api::{Batch, GroupStorage, LogStorage, Room, StorageError, WriteSeq};
+use consensus_api::{Batch, DiskSpace, GroupStorage, LogStorage, StorageError, WriteSeq};
 use futures::FutureExt;
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
@@ -60,7 +60,7 @@ fn a_batch_that_waits_for_room_is_not_reported_with_those_before_it() {
     host.submit(2, put([entry(1, 1, 100_000)])).unwrap();
     host.work().unwrap();
     assert_eq!((host.durable(1).unwrap(), host.durable(2).unwrap()), (1, 0));
-    assert_ne!(host.start(3).unwrap().log.room(), Room::Ample, "the disk is full for all");
+    assert_ne!(host.start(3).unwrap().log.room(), DiskSpace::Ample, "the disk is full for all");
     host.running.remove(&2);
     assert!(
         matches!(host.start(2), Err(StorageError::Full { .. })),

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Membership, NodeId, PeerConnection, Reach, Time};
+use consensus_api::{ConnectionState, Membership, NodeId, PeerConnection, Time};
 
 use crate::message::admin_request::on_any_disk;
 use crate::message::peer_message::PeerMessage;
@@ -92,7 +92,7 @@ impl AddressDiscovery {
     pub(crate) fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
         let found = || connections.iter().filter(|connection| !connection.address.is_empty());
         self.known = found().map(|found| (found.peer, found.address.to_string())).collect();
-        let open = found().filter(|found| found.reach == Reach::Open).map(|found| found.peer);
+        let open = found().filter(|found| found.reach == ConnectionState::Open).map(|found| found.peer);
         let before = std::mem::replace(&mut self.within_reach, open.collect());
         // A node that is back may be another incarnation, elsewhere.
         self.is_news = true;

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::{Entry, Error, Form, Membership, NodeId, Reads, Time};
+use consensus_api::{Entry, Error, Membership, NodeId, PayloadSchema, Reads, Time};
 
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
@@ -22,7 +22,7 @@ use crate::replica::requests::queue::of_users;
 
 #[derive(Debug, Default)]
 pub(crate) struct Forms {
-    own: Arc<Form>,
+    own: Arc<PayloadSchema>,
     own_digest: u32,
     /// The members that run this version of the state machine, and have reported their form.
     peers: BTreeMap<NodeId, Peer>,
@@ -40,7 +40,7 @@ pub(crate) struct Forms {
 struct Peer {
     digest: u32,
     /// A form that differs from this node's, and what that member reads of this node's commands. `None` until it is reported.
-    other: Option<(Form, Reads)>,
+    other: Option<(PayloadSchema, Reads)>,
     /// It is unreachable, and may come back with another program.
     is_lost: bool,
 }
@@ -55,7 +55,7 @@ enum Verdict {
 }
 
 impl Forms {
-    pub(crate) fn own(&self) -> &Form {
+    pub(crate) fn own(&self) -> &PayloadSchema {
         &self.own
     }
 
@@ -82,7 +82,7 @@ impl Forms {
     }
 
     /// A member reports its form.
-    pub(crate) fn learn(&mut self, now: Time, from: NodeId, form: Form) {
+    pub(crate) fn learn(&mut self, now: Time, from: NodeId, form: PayloadSchema) {
         let (digest, reads) = (form.digest(), form.reads(&self.own));
         self.peers.insert(from, Peer { digest, other: Some((form, reads)), is_lost: false });
         self.note_mixture(now);
@@ -118,7 +118,7 @@ impl Forms {
     }
 
     /// The members that know fewer variants than this one.
-    fn behind(&self, members: &Membership) -> Vec<(NodeId, &Form)> {
+    fn behind(&self, members: &Membership) -> Vec<(NodeId, &PayloadSchema)> {
         let within_reach = self.peers.iter().filter(|(node, peer)| !peer.is_lost && members.contains(**node));
         let behind = within_reach.filter_map(|(node, peer)| match &peer.other {
             Some((form, Reads::KnownVariants)) => Some((*node, form)),
@@ -157,7 +157,7 @@ impl Forms {
 
 impl Forms {
     /// The form of this node's commands; unknown until it is set.
-    pub(crate) fn set_own(&mut self, form: Arc<Form>) {
+    pub(crate) fn set_own(&mut self, form: Arc<PayloadSchema>) {
         self.own_digest = form.digest();
         self.own = form;
     }
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     fn of<T: serde::de::DeserializeOwned>() -> Forms {
-        let own = Form::of::<T>();
+        let own = PayloadSchema::of::<T>();
         Forms { own_digest: own.digest(), own: own.into(), ..Forms::default() }
     }
 
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn commands_wait_for_the_form_of_one_that_differs() {
         let (mut forms, peer, voters) = (of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
-        let digest = Form::of::<String>().digest();
+        let digest = PayloadSchema::of::<String>().digest();
         assert!(!forms.hear(Time::ZERO, peer, of::<u64>().own_digest) && forms.mixed_since.is_none());
         assert!(forms.hear(Time(5), peer, digest));
         let verdict = |forms: &Forms| [false, true].map(|waited| forms.verdict(NodeId(1), &voters, waited));
@@ -276,7 +276,7 @@ mod tests {
             (verdict(&forms), forms.mixed_since),
             ([Verdict::Undecided, Verdict::Accepted], Some(Time(5)))
         );
-        forms.learn(Time(6), peer, Form::of::<String>());
+        forms.learn(Time(6), peer, PayloadSchema::of::<String>());
         assert_eq!(verdict(&forms), [Verdict::Undecided, Verdict::Refused]);
         assert!(forms.hear(Time(7), peer, digest), "the peer may have missed the answer");
         assert!(!forms.is_awaited(), "nothing has changed");

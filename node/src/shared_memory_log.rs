@@ -1,4 +1,4 @@
-//! [`MemoryLogs`]: the logs of a host's groups in memory, for tests, examples and clusters in one process.
+//! [`SharedMemoryLog`]: the logs of a host's groups in memory, for tests, examples and clusters in one process.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -10,20 +10,20 @@ use crate::memory_log::MemoryLog;
 
 /// A [`MemoryLog`] for each group. They outlast a restart of their group, but not of their host.
 #[derive(Debug, Default)]
-pub struct MemoryLogs {
+pub struct SharedMemoryLog {
     store: StoreId,
     logs: BTreeMap<GroupId, MemoryLog>,
     created: u64,
 }
 
-impl MemoryLogs {
+impl SharedMemoryLog {
     /// No logs yet.
     pub fn new() -> Self {
         Self::default()
     }
 }
 
-impl GroupStorage for MemoryLogs {
+impl GroupStorage for SharedMemoryLog {
     type Log = MemoryLog;
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {

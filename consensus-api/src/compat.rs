@@ -5,6 +5,18 @@ use crate::{
     Refusal, TransferRequest,
 };
 
+// A type alias would break `use Room::*` and `Laws(0)`, and a re-export cannot be deprecated.
+#[doc(hidden)]
+pub use crate::{ConnectionState as Reach, DiskSpace as Room, Invariants as Laws, TransportEvent as Arrival};
+
+#[doc(hidden)]
+#[deprecated(note = "use `EngineStatus`")]
+pub type Standing = crate::EngineStatus;
+
+#[doc(hidden)]
+#[deprecated(note = "use `IncomingSnapshot`")]
+pub type Delivery = crate::IncomingSnapshot;
+
 /// The former name of [`ApplyContext`].
 #[deprecated(note = "it is called `ApplyContext`")]
 pub type Applied = ApplyContext;
