@@ -192,12 +192,16 @@ pub use consensus_api::{
 #[doc(inline)]
 pub use node::Choice as EngineChoice;
 pub use node::{
-    AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, CompactionPolicy, GroupBuilder,
-    HostBuilder, HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryReader,
-    NewCluster, NoStorage, NoTransport, NodeConfig, Options, ReadLevel, Removal, SessionAnswer,
-    SharedMemoryLog, SnapshotSource, Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade,
-    change_engine, restore_backup, write_backup,
+    AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, GroupBuilder, HostBuilder,
+    HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryReader, NewCluster,
+    NoStorage, NoTransport, NodeConfig, ReadLevel, Removal, SessionAnswer, SharedMemoryLog, SnapshotSource,
+    Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade, change_engine, restore_backup, write_backup,
 };
+#[allow(deprecated, reason = "released names")]
+pub use node::{CompactionPolicy, MemoryLogs, Options};
+#[cfg(feature = "file")]
+#[allow(deprecated, reason = "released names")]
+pub use storage_file::FileLogs;
 
 #[allow(deprecated, reason = "former names")]
 mod compat;

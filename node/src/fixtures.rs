@@ -1,10 +1,10 @@
 //! What the unit tests of several modules set up.
 
-use bytes::Bytes;
 use consensus_api::{
-    ApplyContext, ClusterName, EngineName, Entry, EntryKind, Identity, Incarnation, Index, LogTime,
-    Membership, NodeId, ProposalId, StateMachine, StoreId, snapshot_with_serde,
+    ApplyContext, ClusterName, EngineName, Generation, Identity, Incarnation, Index, Membership, NodeId,
+    Role, StateMachine, StoreId, snapshot_with_serde,
 };
+use replica::Status;
 
 /// A state machine without a state.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -25,12 +25,24 @@ pub(crate) fn identity() -> Identity {
     Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
 }
 
-pub(crate) fn voters(ids: &[u64]) -> Membership {
-    Membership::of_voters(ids.iter().copied().map(NodeId)).expect("distinct voters")
-}
-
-/// An entry that counts as one command, whatever its body is.
-pub(crate) fn entry(index: u64, body: impl Into<Bytes>) -> Entry {
-    let entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.into());
-    Entry { index: Index(index), ..entry }
+/// The status of node 1 before it has a leader.
+pub(crate) fn follower() -> Status {
+    Status {
+        node: NodeId(1),
+        engine: EngineName("x"),
+        role: Role::Follower,
+        generation: Generation::ZERO,
+        leader: None,
+        last: Index::ZERO,
+        commit: Index::ZERO,
+        applied: Index::ZERO,
+        snapshot: Index::ZERO,
+        membership: Membership::default(),
+        peers: Vec::new(),
+        connections: Vec::new(),
+        refused_stores: Vec::new(),
+        removed: None,
+        notes: Vec::new(),
+        stopped: None,
+    }
 }

@@ -44,76 +44,65 @@
 //! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
 //! * **Bounded.** Requests, entries in memory and entries being applied each have a budget in bytes; see [`NodeConfig`].
 
-mod applier;
 mod backup;
-mod cluster_version;
 mod compat;
 mod driver;
 #[cfg(test)]
 mod fixtures;
-mod groups;
 mod handle;
 mod host;
 mod local_network;
+mod lock;
 mod memory_log;
-mod message;
 mod meter;
-mod options;
-mod origin;
-mod panics;
-mod read_level;
-mod replica;
-mod reply;
+mod readiness;
 mod shared_memory_log;
-mod snapshot_header;
 mod start;
-mod status;
 mod system_clock;
+mod timer;
+mod worker;
 
-pub use applier::{Applier, PointInTime};
 pub use backup::{BackupError, BackupInfo};
-pub use cluster_version::{ClusterVersion, Upgrade};
 #[allow(deprecated, reason = "a released name")]
 pub use compat::MemoryLogs;
 pub use handle::Node;
-pub use host::builder::HostBuilder;
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
-pub use host::group::GroupBuilder;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
-pub use message::admin_request::AdminRequest;
-pub use message::description::describe;
-#[allow(deprecated, reason = "released names")]
-pub use options::compat::{CompactionPolicy, Options};
-pub use options::{ApplyOn, NodeConfig, SnapshotSource};
-#[doc(hidden)]
-pub use origin::hard_state::outline_of_engine;
-pub use read_level::ReadLevel;
+pub use replica::AdminRequest;
+pub use replica::ReadLevel;
 #[allow(deprecated, reason = "a released name")]
-pub use replica::compat::Start;
+pub use replica::Start;
 #[doc(hidden)]
-pub use replica::log::write_pipeline::WritePipeline;
+pub use replica::UNIQUE_SESSION;
+#[doc(hidden)]
+pub use replica::WritePipeline;
+pub use replica::describe;
+#[doc(hidden)]
+pub use replica::outline_of_engine;
 pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
     ReplicaSetup, Tickets,
 };
-#[doc(hidden)]
-pub use reply::UNIQUE_SESSION;
-pub use reply::{Reply, SessionAnswer};
+pub use replica::{Applier, PointInTime};
+pub use replica::{ApplyOn, NodeConfig, SnapshotSource};
+pub use replica::{ClusterVersion, Upgrade};
+#[allow(deprecated, reason = "released names")]
+pub use replica::{CompactionPolicy, Options};
+pub use replica::{Removal, Status, StoreRefusal};
+pub use replica::{Reply, SessionAnswer};
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;
 pub use start::choice::Choice;
+pub use start::group_builder::GroupBuilder;
+pub use start::host_builder::HostBuilder;
 pub use start::restore_backup::restore_backup;
 pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
 pub use start::write_backup::write_backup;
-pub use status::{Removal, Status, StoreRefusal};
 pub use system_clock::SystemClock;
 
-/// Runs work that may panic; the error is the panic's message. For `quorate-registers`.
 #[doc(hidden)]
-pub fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    panics::caught(work)
-}
+pub use replica::caught;

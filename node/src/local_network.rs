@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
 
-use crate::panics::lock;
+use crate::lock::lock;
 
 /// A network within the process: makes one [`LocalTransport`] per node. Nodes may come, go and come back.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use consensus_api::{
     SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId, WriteSeq,
 };
 
-use crate::panics::lock;
+use crate::lock::lock;
 
 /// A log and its snapshots in memory. Durable at once, and gone with the process.
 #[derive(Debug, Default)]

@@ -15,7 +15,8 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
     const PAXOS: (&str, &[&str]) =
         ("protocol tests", &["-p", "quorate-paxos", ON, "--test", "protocol", "--test", "registers"]);
-    const NODE: (&str, &[&str]) = ("unit tests", &["-p", "quorate-node", ON, "--lib"]);
+    const NODE: (&str, &[&str]) =
+        ("unit tests", &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"]);
     const REPLICA: (&str, &[&str]) =
         ("replica tests", &["-p", "quorate-tests", ROOT_ON, "--test", "replica"]);
     const VOCABULARY: (&str, &[&str]) =

@@ -8,7 +8,7 @@ use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// A package, what of ours it may use, and what of ours its tests may use besides.
-const ARROWS: [(&str, &[&str], &[&str]); 16] = [
+const ARROWS: [(&str, &[&str], &[&str]); 17] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -16,7 +16,8 @@ const ARROWS: [(&str, &[&str], &[&str]); 16] = [
     ("quorate-credentials", &["quorate-consensus-api"], &[]),
     ("quorate-transport-tcp", &["quorate-consensus-api", "quorate-credentials"], &["quorate-testkit"]),
     ("quorate-storage-file", &["quorate-consensus-api"], &["quorate-testkit"]),
-    ("quorate-node", &["quorate-consensus-api"], &["quorate-testkit"]),
+    ("quorate-replica", &["quorate-consensus-api"], &[]),
+    ("quorate-node", &["quorate-consensus-api", "quorate-replica"], &["quorate-testkit"]),
     (
         "quorate-client",
         &["quorate-consensus-api", "quorate-credentials", "quorate-node"],
@@ -80,7 +81,7 @@ const LEAVES: [&str; 11] = [
 
 /// The pure crates, and the third-party crates for I/O and randomness that they must not use. `clippy.toml` has the
 /// corresponding items of the standard library.
-const PURE: [&str; 3] = ["quorate-consensus-api", "quorate-raft", "quorate-paxos"];
+const PURE: [&str; 4] = ["quorate-consensus-api", "quorate-raft", "quorate-paxos", "quorate-replica"];
 const IMPURE: [&str; 3] = ["tokio", "rand", "getrandom"];
 
 fn arrow_complaint(

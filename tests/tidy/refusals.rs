@@ -12,7 +12,8 @@ const NOT_HEARD: [&str; 4] =
     ["storage-file/src/tool/", "storage-file/src/simulated", "storage-file/src/faulty.rs", "/tests.rs"];
 
 /// Whose sources decide whether a log is taken up.
-const STARTERS: [&str; 4] = ["consensus-api/src/", "node/src/", "raft/src/", "paxos/src/"];
+const STARTERS: [&str; 5] =
+    ["consensus-api/src/", "node/src/", "node/replica/src/", "raft/src/", "paxos/src/"];
 
 /// What the storage says, and the words that all storages share.
 fn said(source: &Source) -> Vec<String> {

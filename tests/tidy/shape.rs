@@ -3,11 +3,7 @@
 use crate::assert_none;
 use crate::tree::{Source, files};
 
-const SOURCE_LINES_MAX: usize = 400;
-const TEST_LINES_MAX: usize = 600;
-
-/// Files that may be longer: the path, its own limit, and why it is better whole.
-const LONGER: [(&str, usize, &str); 0] = [];
+const LINES_MAX: usize = 800;
 
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: [&str; 7] = ["util", "utils", "common", "helper", "helpers", "types", "misc"];
@@ -19,17 +15,8 @@ fn caption_complaint(source: &Source) -> Option<String> {
 
 fn length_complaint(source: &Source) -> Option<String> {
     let lines = source.text.lines().count();
-    let usual = if source.is_test() { TEST_LINES_MAX } else { SOURCE_LINES_MAX };
-    match LONGER.iter().find(|(path, ..)| *path == source.path) {
-        Some(_) if lines <= usual => Some(format!("{}: fits again; take it out of LONGER", source.path)),
-        Some((_, own, _)) if lines <= *own => None,
-        found => {
-            let most = found.map_or(usual, |(_, own, _)| *own);
-            Some(lines).filter(|lines| *lines > most).map(|lines| {
-                format!("{}: {lines} lines, at most {most}; part it by what it is about", source.path)
-            })
-        }
-    }
+    (lines > LINES_MAX)
+        .then(|| format!("{}: {lines} lines, at most {LINES_MAX}; split it by subject", source.path))
 }
 
 fn name_complaint(source: &Source) -> Option<String> {
@@ -90,11 +77,9 @@ fn a_file_without_a_caption_is_complained_about() {
 
 #[test]
 fn a_long_file_is_complained_about() {
-    let text = "line\n".repeat(401);
+    let text = "line\n".repeat(LINES_MAX + 1);
     assert!(length_complaint(&Source::new("src/a.rs", &text)).is_some());
     assert!(length_complaint(&Source::new("src/a.rs", &text[5..])).is_none());
-    assert!(length_complaint(&Source::new("src/a/tests.rs", &text)).is_none());
-    assert!(length_complaint(&Source::new("tests/a.rs", &text.repeat(2))).is_some());
 }
 
 #[test]

@@ -17,7 +17,7 @@ use consensus_api::{ClusterName, Index, LogTime, Membership, PayloadSchema};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backup::{BackupError, BackupInfo};
-use crate::cluster_version::ClusterVersion;
+use replica::ClusterVersion;
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
 const VERSION: u32 = 1;

@@ -16,7 +16,7 @@ use thiserror::Error;
 use tokio::io::AsyncRead;
 
 use crate::backup::format::BackupReader;
-use crate::cluster_version::ClusterVersion;
+use replica::ClusterVersion;
 
 /// What a backup holds. Shown as text, it is for an operator.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Error, LogStorage, Membership, StateMachine, Transport, TransportError};
 
 use crate::driver::Driver;
-use crate::message::admin_request::AdminRequest;
+use replica::AdminRequest;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// The same admin request, with the addresses in the transport's form.

@@ -9,10 +9,11 @@ use futures::FutureExt;
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
-use crate::groups::tenancy::Tenancy;
 use crate::handle::request::Request;
-use crate::panics::{caught, message};
-use crate::status::SHUT_DOWN;
+use crate::host::tenancy::Tenancy;
+use replica::SHUT_DOWN;
+use replica::caught;
+use replica::panic_message;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Runs the node until it stops.
@@ -64,7 +65,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// of the end, which may be an earlier one.
     fn fail(&mut self, panic: &(dyn Any + Send)) -> String {
         let cause =
-            format!("a part of it panicked (storage, transport, clock or engine): {}", message(panic));
+            format!("a part of it panicked (storage, transport, clock or engine): {}", panic_message(panic));
         let _ = caught(|| self.replica.stop(cause.clone()));
         let _ = caught(|| self.answer_failed());
         let _ = caught(|| self.act(Time::ZERO));

@@ -4,8 +4,8 @@ use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkOrder, Chunks};
-use crate::options::FRAME_OVERHEAD_BYTES;
-use crate::replica::Action;
+use replica::Action;
+use replica::FRAME_OVERHEAD_BYTES;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Carries out the replica's outputs. Returns whether the replica has learned anything meanwhile, from which more may follow.

@@ -13,14 +13,14 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 
-use crate::applier::worker::Feedback;
-use crate::driver::readiness::Readiness;
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
 use crate::handle::request::Request;
 use crate::handle::share::Issuer;
-use crate::replica::Load;
-use crate::status::RUNTIME_GONE;
+use crate::readiness::Readiness;
+use crate::worker::Feedback;
+use replica::Load;
+use replica::RUNTIME_GONE;
 
 /// Entries being read from the log, and their purpose.
 pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageError>)>;
@@ -240,8 +240,8 @@ mod tests {
 
     use super::*;
     use crate::fixtures::Idle;
-    use crate::replica::LoadPurpose;
     use crate::{LocalNetwork, MemoryLog};
+    use replica::LoadPurpose;
 
     #[test]
     fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {

@@ -10,11 +10,9 @@ mod ending;
 mod execute;
 mod hosted;
 pub(crate) mod inputs;
-pub(crate) mod readiness;
 mod requests;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
-pub(crate) mod timer;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,17 +29,17 @@ use futures::channel::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use crate::applier::worker::Feedback;
-use crate::applier::worker_port::WorkerPort;
 use crate::driver::batcher::Batcher;
 use crate::driver::inputs::{Inputs, Intake};
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
-use crate::driver::timer::DriverTimer;
-use crate::groups::tenancy::Tenancy;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::host::tenancy::Tenancy;
 use crate::meter::{Meter, Reading};
-use crate::replica::Replica;
+use crate::timer::DriverTimer;
+use crate::worker::Feedback;
+use crate::worker::port::WorkerPort;
+use replica::Replica;
 
 /// A running node.
 pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {

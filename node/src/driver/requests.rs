@@ -9,7 +9,7 @@ use tokio::task::yield_now;
 use crate::driver::{Driver, Stopping};
 use crate::handle::request::Request;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::status::SHUT_DOWN;
+use replica::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Whether this turn takes the requests from their channel. Only before a sync is it worth waiting for more.

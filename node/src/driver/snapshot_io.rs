@@ -15,8 +15,8 @@ use futures::{FutureExt, StreamExt};
 use tracing::Instrument;
 
 pub(crate) use crate::driver::snapshot_io::orders::ChunkOrders;
-use crate::panics::message;
-use crate::replica::{Chunk, ChunkRead, ChunkWrite};
+use replica::panic_message;
+use replica::{Chunk, ChunkRead, ChunkWrite};
 
 /// An order for the task that reads and writes snapshots.
 #[derive(Debug)]
@@ -90,7 +90,8 @@ impl Chunks {
         };
         let catch_panic = async move {
             if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
-                let _ = report.unbounded_send(ChunkReport::Panicked { message: message(&*panic).to_owned() });
+                let _ = report
+                    .unbounded_send(ChunkReport::Panicked { message: panic_message(&*panic).to_owned() });
             }
         };
         let task = tokio::spawn(catch_panic.in_current_span());
@@ -175,8 +176,8 @@ mod tests {
     use consensus_api::{Generation, LogStorage, Membership};
 
     use super::*;
-    use crate::applier::block_on::block_on;
     use crate::memory_log::MemoryLog;
+    use crate::worker::block_on::block_on;
 
     /// The header of a piece, without the members: kind, total, offset, index and generation.
     const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 16;

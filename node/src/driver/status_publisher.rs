@@ -5,10 +5,10 @@ use std::time::Duration;
 use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport};
 use tokio::sync::watch;
 
-use crate::cluster_version::Upgrade;
 use crate::handle::shared_status::SharedStatus;
-use crate::replica::Replica;
-use crate::status::{RUNTIME_GONE, SHUT_DOWN, Status};
+use replica::Replica;
+use replica::Upgrade;
+use replica::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 pub(crate) struct StatusPublisher {
     channel: StatusChannel,

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
-use crate::message::admin_request::AdminRequest;
-use crate::replica::NODE_STOPPED;
+use replica::AdminRequest;
+use replica::NODE_STOPPED;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// The group whose member this node is: [`GroupId::ZERO`] unless a [`Host`](crate::Host) has started it as another.
@@ -162,13 +162,13 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::cluster_version::Upgrade;
     use crate::driver::status_publisher::StatusPublisher;
+    use crate::fixtures::follower;
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
     use crate::handle::shared::Shared;
-    use crate::options::NodeConfig;
-    use crate::status::tests::follower;
+    use replica::NodeConfig;
+    use replica::Upgrade;
 
     /// A part of a node panics, and the node drops its requests before it could answer why.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {

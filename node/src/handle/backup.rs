@@ -14,9 +14,9 @@ use tokio::io::AsyncWrite;
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
 use crate::handle::Node;
-use crate::panics::message;
-use crate::snapshot_header::SnapshotHeader;
 use crate::system_clock::SystemClock;
+use replica::SnapshotHeader;
+use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Writes a backup: the state as of one committed entry, with the sessions of clients. It contains every write that any member had
@@ -110,7 +110,7 @@ async fn read<T>(asked: impl Future<Output = Result<T, StorageError>>) -> Result
     let cause = match AssertUnwindSafe(asked).catch_unwind().await {
         Ok(Ok(done)) => return Ok(done),
         Ok(Err(error)) => error.to_string(),
-        Err(panic) => format!("its storage panicked: {}", message(&*panic)),
+        Err(panic) => format!("its storage panicked: {}", panic_message(&*panic)),
     };
     Err(refused(format!("the snapshot to back up cannot be read: {cause}")))
 }

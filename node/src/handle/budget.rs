@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
 use crate::handle::host_budget::{HostBudget, Waiting};
-use crate::panics::lock;
+use crate::lock::lock;
 
 pub(crate) struct Budget<T> {
     bytes_max: usize,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, Weak};
 
-use crate::panics::lock;
+use crate::lock::lock;
 
 /// A request takes from its group's [`Budget`](super::budget::Budget), and then from this one.
 pub(crate) struct HostBudget {

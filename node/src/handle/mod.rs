@@ -31,9 +31,9 @@ use tokio::sync::oneshot::error::RecvError;
 use crate::handle::request::{Request, WithAnswer};
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ReadFn, Written};
-use crate::read_level::ReadLevel;
-use crate::replica::NODE_STOPPED;
-use crate::reply::{SessionAnswer, UNIQUE_SESSION};
+use replica::NODE_STOPPED;
+use replica::ReadLevel;
+use replica::{SessionAnswer, UNIQUE_SESSION};
 
 /// A running node. Cheap to clone; it stops when the last clone is dropped, or at [`shutdown`](Self::shutdown).
 ///

@@ -3,9 +3,9 @@
 use consensus_api::{ClusterId, Error, NodeId, StateMachine};
 use tokio::sync::watch;
 
-use crate::cluster_version::Upgrade;
 use crate::handle::Node;
-use crate::status::Status;
+use replica::Status;
+use replica::Upgrade;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// How far the members are with an upgrade: the version that all of them run, and which of them run less than this one.

@@ -5,9 +5,9 @@ use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
 use tokio::sync::oneshot;
 
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, Written};
-use crate::message::admin_request::AdminRequest;
-use crate::read_level::ReadLevel;
-use crate::reply::SessionAnswer;
+use replica::AdminRequest;
+use replica::ReadLevel;
+use replica::SessionAnswer;
 
 /// Rare and large parts are boxed, because every request takes the room of the largest. `bytes` is what it has taken of the budget.
 pub(crate) enum Request<S: StateMachine> {

@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
-use crate::options::NodeConfig;
-use crate::origin::SharedOrigin;
-use crate::status::{RUNTIME_GONE, Status};
+use replica::NodeConfig;
+use replica::SharedOrigin;
+use replica::{RUNTIME_GONE, Status};
 
 pub(crate) struct Shared<S: StateMachine> {
     pub(crate) cluster: ClusterName,

@@ -2,8 +2,8 @@
 
 use tokio::sync::watch;
 
-use crate::cluster_version::Upgrade;
-use crate::status::Status;
+use replica::Status;
+use replica::Upgrade;
 
 /// Receivers of a node's [`Status`] and [`Upgrade`]. Each new upgrade is followed by a new status, so handles watch only the status.
 ///

@@ -8,7 +8,7 @@ use futures::FutureExt;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
-use crate::panics::message;
+use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Adds a warning for operators, from a part that runs beside the node: to the log, and to [`Status::notes`](crate::Status::notes).
@@ -39,7 +39,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let node = self.of_any_engine();
         async move {
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                node.fail(format!("{part} panicked: {}", message(&*panic)));
+                node.fail(format!("{part} panicked: {}", panic_message(&*panic)));
             }
         }
     }

@@ -6,8 +6,8 @@ use consensus_api::{Error, Index};
 use tokio::sync::oneshot;
 
 use crate::handle::share::Share;
-use crate::panics::caught;
-use crate::reply::{Reply, SessionAnswer};
+use replica::caught;
+use replica::{Reply, SessionAnswer};
 
 const KEEP_PANICKED: &str = "the caller panicked over the answer";
 

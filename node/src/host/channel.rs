@@ -7,9 +7,9 @@ use consensus_api::{
     Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError, TransportEvent,
 };
 
-use crate::groups::mailbox::Mailbox;
-use crate::groups::post::Claim;
 use crate::host::Host;
+use crate::host::mailbox::Mailbox;
+use crate::host::post::Claim;
 
 impl<D, E> Host<D, E> {
     /// A transport to the channels of the same number on the other hosts, over this host's connections. For what is built on groups, such

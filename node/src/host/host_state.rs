@@ -4,23 +4,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use crate::groups::exchange::Exchange;
+use crate::host::exchange::Exchange;
 use crate::host::storage::AnyStorage;
-use crate::panics::lock;
-use crate::replica::notes::Notes;
-use crate::status::{RUNTIME_GONE, SHUT_DOWN};
+use crate::lock::lock;
+use replica::Notes;
+use replica::{RUNTIME_GONE, SHUT_DOWN};
 
-pub(super) struct HostState {
-    pub(super) exchange: Arc<Exchange>,
+pub(crate) struct HostState {
+    pub(crate) exchange: Arc<Exchange>,
     /// `None` once it is closed.
-    pub(super) storage: Mutex<Option<AnyStorage>>,
+    pub(crate) storage: Mutex<Option<AnyStorage>>,
     notes: Mutex<Notes>,
     /// All handles are gone.
-    pub(super) is_abandoned: AtomicBool,
+    pub(crate) is_abandoned: AtomicBool,
 }
 
 impl HostState {
-    pub(super) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
+    pub(crate) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
         Self {
             exchange,
             storage: Mutex::new(Some(storage)),
@@ -29,18 +29,18 @@ impl HostState {
         }
     }
 
-    pub(super) fn note(&self, note: &str) {
+    pub(crate) fn note(&self, note: &str) {
         let mut notes = lock(&self.notes);
         notes.now = self.exchange.clock.now();
         notes.note(self.exchange.settings.node, note);
     }
 
-    pub(super) fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         lock(&self.notes).texts().to_vec()
     }
 
     /// Ready when the host has no more to do. Has the task woken by mail, and by whatever may end the host.
-    pub(super) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
         let exchange = &self.exchange;
         lock(&exchange.peers).waker.get_or_insert_with(|| cx.waker().clone());
         let is_stopped = exchange.stopped.get().is_some();
@@ -57,7 +57,7 @@ impl HostState {
     }
 
     /// No group starts any more, and the task stops those that run.
-    pub(super) fn stop(&self, cause: &str) {
+    pub(crate) fn stop(&self, cause: &str) {
         // Under this lock, so that a group that starts meanwhile is either refused or stopped.
         let mailboxes = lock(&self.exchange.mailboxes);
         let is_first = self.exchange.stopped.set(cause.into()).is_ok();

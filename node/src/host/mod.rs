@@ -1,12 +1,18 @@
 //! [`Host`]: many groups in one process, on one transport, one storage, one clock and one pool of threads.
 
-pub(crate) mod builder;
+pub(crate) mod bundle;
 pub(crate) mod channel;
 pub(crate) mod config;
-pub(crate) mod group;
-mod host_state;
-mod storage;
-mod task;
+pub(crate) mod exchange;
+pub(crate) mod host_state;
+pub(crate) mod hosting;
+pub(crate) mod link;
+pub(crate) mod mailbox;
+pub(crate) mod outbox;
+pub(crate) mod post;
+pub(crate) mod storage;
+pub(crate) mod task;
+pub(crate) mod tenancy;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -19,14 +25,14 @@ use futures::future::{Either, select};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::groups::exchange::Exchange;
-use crate::groups::mailbox::{Mailbox, Notices};
-use crate::groups::post::Claim;
+use crate::host::exchange::Exchange;
 use crate::host::host_state::HostState;
-use crate::options::NodeConfig;
-use crate::panics::lock;
-use crate::start::hosting::Interned;
-use crate::status::{RUNTIME_GONE, SHUT_DOWN};
+use crate::host::hosting::Interned;
+use crate::host::mailbox::{Mailbox, Notices};
+use crate::host::post::Claim;
+use crate::lock::lock;
+use replica::NodeConfig;
+use replica::{RUNTIME_GONE, SHUT_DOWN};
 
 /// A process that is a member of many groups. [`Host::builder`] begins one, and [`group`](Self::group) starts its replicas.
 ///
@@ -36,21 +42,21 @@ use crate::status::{RUNTIME_GONE, SHUT_DOWN};
 ///
 /// A clone is another handle. The host ends with [`shutdown`](Self::shutdown), or when its handles and all its groups are gone.
 pub struct Host<D = (), E = D> {
-    shared: Arc<Shared>,
-    engines: PhantomData<fn() -> (D, E)>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) engines: PhantomData<fn() -> (D, E)>,
 }
 
 /// What the handles of a host share.
-struct Shared {
-    cluster: ClusterName,
-    state: Arc<HostState>,
-    group_config: NodeConfig,
+pub(crate) struct Shared {
+    pub(crate) cluster: ClusterName,
+    pub(crate) state: Arc<HostState>,
+    pub(crate) group_config: NodeConfig,
     /// Set in a simulation.
-    simulation: Option<Mutex<Prng>>,
-    interned: Arc<Interned>,
-    runtime: Handle,
+    pub(crate) simulation: Option<Mutex<Prng>>,
+    pub(crate) interned: Arc<Interned>,
+    pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.
-    ended: watch::Receiver<()>,
+    pub(crate) ended: watch::Receiver<()>,
 }
 
 impl Drop for Shared {

@@ -10,16 +10,16 @@ use consensus_api::{
     LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
-pub(super) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
+pub(crate) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
 
 /// Wraps a storage, a log or a reader.
-pub(super) struct Erased<T>(pub(super) T);
+pub(crate) struct Erased<T>(pub(crate) T);
 
 /// The log of a group.
-pub(super) struct AnyLog(Box<dyn LogStorage<Reader = AnyReader>>);
+pub(crate) struct AnyLog(Box<dyn LogStorage<Reader = AnyReader>>);
 
 #[derive(Clone)]
-pub(super) struct AnyReader(Arc<dyn Read>);
+pub(crate) struct AnyReader(Arc<dyn Read>);
 
 /// A [`LogReader`] that need not be cloned.
 #[async_trait]

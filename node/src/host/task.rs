@@ -12,13 +12,14 @@ use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
 use tokio::sync::{oneshot, watch};
 
-use crate::driver::timer::DriverTimer;
-use crate::groups::bundle::{self, Item, Items};
-use crate::groups::link::{Consequence, Signal, Trust};
-use crate::groups::mailbox::{Mailboxes, Notices, in_order};
+use crate::host::bundle::{self, Item, Items};
 use crate::host::host_state::HostState;
-use crate::panics::{lock, message};
-use crate::status::RUNTIME_GONE;
+use crate::host::link::{Consequence, Signal, Trust};
+use crate::host::mailbox::{Mailboxes, Notices, in_order};
+use crate::lock::lock;
+use crate::timer::DriverTimer;
+use replica::RUNTIME_GONE;
+use replica::panic_message;
 
 /// The most arrivals in one turn.
 const ARRIVALS_MAX: usize = 256;
@@ -29,7 +30,7 @@ const STEP: Duration = Duration::from_millis(1);
 /// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
 const UNUSED_TIMEOUTS: u32 = 10;
 
-pub(super) struct Task {
+pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
     pulse_at: Time,
@@ -46,7 +47,7 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(state: Arc<HostState>, running: watch::Sender<()>) -> Self {
+    pub(crate) fn new(state: Arc<HostState>, running: watch::Sender<()>) -> Self {
         Self {
             timer: DriverTimer::new(state.exchange.clock.timer()),
             state,
@@ -61,12 +62,12 @@ impl Task {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let (state, exchange) = (self.state.clone(), self.state.exchange.clone());
         if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
             state.stop(&format!(
                 "a part of its host panicked (storage, transport or clock): {}",
-                message(&*panic)
+                panic_message(&*panic)
             ));
             self.stop_all();
             in_order(&lock(&exchange.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());

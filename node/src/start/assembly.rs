@@ -8,22 +8,22 @@ use consensus_api::{
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
-use crate::applier::Applier;
-use crate::applier::placement::Placement;
-use crate::applier::worker::WorkerSetup;
-use crate::applier::worker_port::{Threads, WorkerPort};
 use crate::driver::inputs::Intake;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
-use crate::groups::tenancy::Tenancy;
 use crate::handle::Node;
 use crate::handle::budget::Budget;
 use crate::handle::shared::Shared;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::host::hosting::Hosting;
+use crate::host::tenancy::Tenancy;
 use crate::meter::Meter;
-use crate::options::NodeConfig;
-use crate::replica::Replica;
-use crate::start::hosting::Hosting;
+use crate::worker::WorkerSetup;
+use crate::worker::placement::Placement;
+use crate::worker::port::{Threads, WorkerPort};
+use replica::Applier;
+use replica::NodeConfig;
+use replica::Replica;
 
 /// The parts of a node. Log and snapshots are recovered, and the transport carries frames.
 pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {

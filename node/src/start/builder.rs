@@ -11,17 +11,17 @@ use consensus_api::{
 };
 use tokio::runtime::Handle;
 
-use crate::applier::Applier;
-use crate::applier::fallback_runtime::FallbackRuntime;
-use crate::applier::placement::Placement;
 use crate::handle::Node;
-use crate::options::{ApplyOn, NodeConfig};
-use crate::replica::{Replica, ReplicaSetup};
+use crate::host::hosting::Hosting;
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
 use crate::start::first_state::{restore_newest, save_initial_state};
-use crate::start::hosting::Hosting;
 use crate::system_clock::SystemClock;
+use crate::worker::fallback_runtime::FallbackRuntime;
+use crate::worker::placement::Placement;
+use replica::Applier;
+use replica::{ApplyOn, NodeConfig};
+use replica::{Replica, ReplicaSetup};
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Begins a node: the cluster's name, the node's own id, the ids of all initial members (itself included), and its state machine.

@@ -7,7 +7,7 @@ use consensus_api::{
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError, StoreId, WriteSeq,
 };
 
-use crate::applier::block_on::{beside, block_on};
+use crate::worker::block_on::{beside, block_on};
 
 /// Begins the new log of `node` for the engine `New`, with the newest snapshot in the log of `exporter`, which the engine `Old` has
 /// written. The old log is only read. Returns the last entry covered.

@@ -13,14 +13,14 @@ use consensus_api::{
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
-use crate::applier::Applier;
-use crate::applier::block_on::{Owner, beside, block_on, block_on_owned};
 use crate::backup::format::BackupReader;
 use crate::backup::{BackupError, BackupInfo};
-use crate::cluster_version::ClusterVersion;
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_with, refuse};
 use crate::start::unsafe_recovery::{NewCluster, name_of};
+use crate::worker::block_on::{Owner, beside, block_on, block_on_owned};
+use replica::Applier;
+use replica::ClusterVersion;
 
 /// Begins the log of `node`, an initial member of a new cluster, with a backup of `cluster`. Call it once for each initial member, always
 /// with the same backup; usually there is one, to which others are added while it runs. `machine` is a state machine as of a first start;

@@ -17,15 +17,15 @@ use consensus_api::{
 };
 use tokio::sync::watch;
 
-use crate::applier::Applier;
-use crate::applier::block_on::{WriteSnapshot, beside, block_on};
-use crate::applier::fallback_runtime::FallbackRuntime;
-use crate::applier::worker::restore;
-use crate::message::admin_request::on_any_disk;
-use crate::origin::SharedOrigin;
-use crate::origin::hard_state::StoredOrigin;
 use crate::start::builder::{check_members, check_own};
 use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
+use crate::worker::block_on::{WriteSnapshot, beside, block_on};
+use crate::worker::fallback_runtime::FallbackRuntime;
+use crate::worker::restore;
+use replica::Applier;
+use replica::SharedOrigin;
+use replica::StoredOrigin;
+use replica::on_any_disk;
 
 /// The log of a stopped member, opened to inspect it and to compare it with others. Shown as text, it says what it holds, and what may be
 /// lost if a cluster is bootstrapped from it alone.

@@ -9,12 +9,10 @@ use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, St
 use futures::FutureExt;
 use tokio::io::AsyncWrite;
 
-use crate::applier::proofreading::Proofreading;
-use crate::applier::sessions::{Limits, Sessions};
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
-use crate::cluster_version::ClusterVersion;
-use crate::snapshot_header::SnapshotHeader;
+use replica::initial_version;
+use replica::write_initial_snapshot;
 
 /// Writes a backup of a state that no node holds, such as data that was imported from another system.
 /// [`restore_backup`](crate::restore_backup) begins a cluster with it, under another name than `cluster`.
@@ -29,12 +27,8 @@ pub fn write_backup<S: StateMachine>(
     machine: &S,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let version = ClusterVersion { machine: machine.machine_version(), ..ClusterVersion::default() };
-    let write_state = |out: &mut dyn Write| {
-        SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
-        Sessions::new(&Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
-        Proofreading::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
-    };
+    let version = initial_version(machine);
+    let write_state = |out: &mut dyn Write| write_initial_snapshot(machine, out);
     let mut counted = Counted(0);
     write_state(&mut counted)?;
     let info = BackupInfo {
@@ -97,5 +91,43 @@ impl Write for Counted {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use consensus_api::{ApplyContext, Failure, SerdeSnapshot};
+
+    use super::*;
+
+    struct Unreadable;
+
+    impl StateMachine for Unreadable {
+        type Command = ();
+        type Response = ();
+        type Snapshot = SerdeSnapshot<u8>;
+
+        fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+        fn snapshot(&self) -> Self::Snapshot {
+            SerdeSnapshot(1)
+        }
+
+        fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
+            Err(Failure("a field is missing".to_owned()))
+        }
+
+        fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
+            Self.restore(from)
+        }
+    }
+
+    #[test]
+    fn write_backup_unreadable_state_writes_nothing() {
+        let mut backup = Vec::new();
+        let refused = write_backup(ClusterName::new("a").unwrap(), &Unreadable, &mut backup).unwrap_err();
+        assert!(refused.to_string().contains("a field is missing") && backup.is_empty(), "{refused}");
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     use futures::channel::mpsc::unbounded;
 
     use super::*;
-    use crate::replica::ChunkRead;
+    use replica::ChunkRead;
 
     #[test]
     fn a_snapshot_is_closed_once_its_transfer_has_ended() {

@@ -1,0 +1,159 @@
+//! What the applier does for the identity of its cluster: it describes the initial state, checks the cluster ID of snapshots and of a state
+//! on disk, and derives session IDs.
+
+use std::io;
+
+use consensus_api::mutation::mutated;
+use consensus_api::{
+    ApplyContext, ClusterId, Entry, Failure, Generation, Index, Membership, SessionId, Snapshot, StateMachine,
+};
+use sha2::{Digest, Sha256};
+
+use crate::applier::{Applier, catch_panic};
+use crate::cluster_version::ClusterVersion;
+use crate::message::given_state::GivenState;
+use crate::origin::initial_state::{Digesting, InitialState};
+use crate::origin::{Origin, SharedOrigin};
+use crate::reply::UNIQUE_SESSION;
+use crate::snapshot_header::SnapshotHeader;
+
+/// Set in the offset of a unique session ID. No position in an entry has this bit.
+const UNIQUE_BIT: u32 = 1 << 31;
+
+/// The index of the snapshot of a state that was given to the builder.
+const GIVEN_STATE_INDEX: Index = Index(1);
+
+impl<S: StateMachine> Applier<S> {
+    /// The ID of the cluster, if it is known.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.origin.get().map(|origin| origin.id)
+    }
+
+    /// Uses the origin of the node's log from now on. Fails if the snapshot or the state on disk belongs to another cluster.
+    pub fn share_origin(&mut self, of_log: &SharedOrigin) -> Result<(), Failure> {
+        let of_snapshot = std::mem::replace(&mut self.origin, of_log.clone());
+        if let Some(origin) = of_snapshot.get() {
+            self.accept_origin(*origin)?;
+        }
+        match (self.cluster_id(), self.machine_cluster) {
+            (Some(log), Some(state)) if log != state && self.own > Some(Index::ZERO) => {
+                Err(Failure(format!(
+                    "the state machine's data belongs to cluster ID {state}, and the log belongs to cluster ID {log}; give this node \
+                 its own data, or an empty state machine, which the node fills from its snapshot and its log"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes the members that the log begins with, if the state is still the initial state. A backup's snapshot lacks their stores, and the
+    /// next snapshot must have them.
+    pub(crate) fn set_initial_members(&mut self, members: &Membership) {
+        if self.applied > Index::ZERO && self.generation == Generation::ZERO {
+            self.membership = members.clone();
+        }
+    }
+
+    /// The state is about to begin a new cluster: a state machine with a state on disk removes the ID of the old cluster.
+    pub fn leave_cluster(&mut self) -> Result<(), Failure> {
+        self.origin = SharedOrigin::default();
+        self.label_machine()
+    }
+
+    /// Takes the origin that a snapshot records.
+    pub(super) fn accept_origin(&self, of_snapshot: Origin) -> Result<(), Failure> {
+        let (own, other) = (self.origin.get_or_init(|| of_snapshot).id, of_snapshot.id);
+        if own == other {
+            return Ok(());
+        }
+        Err(Failure(format!(
+            "the snapshot belongs to cluster ID {other}, and the log belongs to cluster ID {own}; restore this node's own snapshot, \
+             or remove the node and add it again with an empty data directory"
+        )))
+    }
+
+    /// Takes into account that the origin may have become known since the last entry.
+    #[inline]
+    pub(super) fn follow_origin(&mut self) -> Result<(), Failure> {
+        if !self.version.has_cluster_ids() {
+            self.version = self.version_with_origin();
+        }
+        if self.own.is_some() && self.origin.get().is_some() { self.label_machine() } else { Ok(()) }
+    }
+
+    /// A cluster that got its ID at its bootstrap has no entry that agrees on cluster IDs.
+    fn version_with_origin(&self) -> ClusterVersion {
+        let is_from_bootstrap = self.origin.get().is_some_and(|origin| origin.initial.is_some());
+        if is_from_bootstrap { self.version.highest(ClusterVersion::BOOTSTRAPPED) } else { self.version }
+    }
+
+    pub(super) fn snapshot_header(&self) -> SnapshotHeader {
+        let version = self.version_with_origin();
+        let origin = self.origin.get().copied().filter(|_| version.has_cluster_ids());
+        SnapshotHeader { origin, ..SnapshotHeader::new(self.time, version) }
+    }
+
+    /// Has a state machine with a state on disk store the cluster ID, unless it has.
+    pub(super) fn label_machine(&mut self) -> Result<(), Failure> {
+        let id = self.cluster_id();
+        if self.own.is_some() && id != self.machine_cluster {
+            let machine = &mut self.machine;
+            catch_panic(|| machine.set_cluster_id(id))?;
+            self.machine_cluster = id;
+        }
+        Ok(())
+    }
+
+    /// The ID of the session that this command opens.
+    ///
+    /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the proposing process is random, so it
+    /// distinguishes the sessions of two clusters. All members must derive the same ID, so this needs the agreed version.
+    pub(super) fn session_id(&self, entry: &Entry, at: ApplyContext, command: &[u8]) -> SessionId {
+        let mut is_unique = command == UNIQUE_SESSION && self.version.has_cluster_ids();
+        is_unique &= !mutated("node/session-id-is-a-position");
+        if !is_unique {
+            return at.into();
+        }
+        let digest = Sha256::digest(entry.proposal.incarnation.0.to_le_bytes());
+        let random = u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]]);
+        SessionId { index: at.index, offset: random.wrapping_add(at.offset) | UNIQUE_BIT }
+    }
+
+    /// Whether the state machine still has the state that it was given: it holds the effect of no entry.
+    pub(crate) fn has_given_state(&self) -> bool {
+        self.applied == Index::ZERO && !self.is_ahead()
+    }
+
+    /// Whether the state machine has stored this cluster's ID, so that its initial state was checked at an earlier start.
+    pub(crate) fn is_labeled(&self) -> bool {
+        self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
+    }
+
+    /// Describes the state that the state machine was given, also by the checksum that version 0.1.1 compares.
+    pub(crate) fn given_state(
+        &self,
+        keeps_snapshots: bool,
+    ) -> Result<(InitialState, Option<GivenState>), Failure> {
+        let checksum = catch_panic(|| Ok(GivenState::of(self.machine.snapshot_at(0))?)).ok();
+        if checksum.is_some_and(GivenState::is_blank) {
+            return Ok((InitialState::BLANK, checksum));
+        }
+        let index = if keeps_snapshots { GIVEN_STATE_INDEX } else { Index::ZERO };
+        Ok((InitialState { index, content: self.content_digest()?, ..InitialState::BLANK }, checksum))
+    }
+
+    /// Describes the state that was restored from a snapshot.
+    pub(crate) fn restored_state(&self) -> InitialState {
+        // If the state cannot be written, only the same snapshot is equal to it.
+        let content = self.content_digest().unwrap_or(self.stored_digest);
+        InitialState { index: self.applied, content, stored: self.stored_digest }
+    }
+
+    fn content_digest(&self) -> Result<[u8; 16], Failure> {
+        let mut digest = Digesting::new(());
+        io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;
+        self.sessions.store().write_to(self.time, &mut digest)?;
+        catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine).write_canonical(&mut digest)?))?;
+        Ok(digest.finish())
+    }
+}

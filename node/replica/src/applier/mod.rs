@@ -1,0 +1,389 @@
+//! [`Applier`]: the state machine, and how far it has applied the log.
+
+pub(crate) mod divergence;
+pub(crate) mod identity;
+pub(crate) mod initial_snapshot;
+pub(crate) mod point_in_time;
+pub(crate) mod proofreading;
+mod responses;
+pub(crate) mod sessions;
+#[cfg(test)]
+mod tests;
+
+use std::cell::Cell;
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use consensus_api::mutation::mutated;
+use consensus_api::{
+    ApplyContext, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime, Membership,
+    Payload, SessionOp, SnapshotMark, StateMachine,
+};
+
+use crate::applier::divergence::Divergence;
+pub use crate::applier::point_in_time::PointInTime;
+use crate::applier::sessions::{Limits, Receipt, Sessions};
+use crate::cluster_version::ClusterVersion;
+use crate::origin::initial_state::Digesting;
+use crate::origin::{Origin, SharedOrigin};
+use crate::panics::caught;
+use crate::reply::{Reply, SessionAnswer};
+use crate::snapshot_header::SnapshotHeader;
+
+/// A state machine with its position in the log: applies entries, takes and restores snapshots. Synchronous.
+#[derive(Debug)]
+pub struct Applier<S> {
+    machine: S,
+    applied: Index,
+    generation: Generation,
+    membership: Membership,
+    time: LogTime,
+    sessions: Sessions,
+    divergence: Divergence,
+    /// The version that the members have agreed on, until an entry raises it.
+    version: ClusterVersion,
+    /// The version that this node runs.
+    runs: ClusterVersion,
+    /// The last entry that the state machine has persisted, if it persists its state itself. Entries up to there are not applied again.
+    own: Option<Index>,
+    origin: SharedOrigin,
+    /// The cluster ID that the state machine has stored.
+    machine_cluster: Option<ClusterId>,
+    /// The digest of the restored snapshot, if initial members have to compare it.
+    stored_digest: [u8; 16],
+}
+
+impl<S: StateMachine> Applier<S> {
+    /// A state machine at the beginning of the log.
+    pub fn new(machine: S, members: Membership) -> Self {
+        Self {
+            own: machine.applied(),
+            origin: SharedOrigin::default(),
+            machine_cluster: machine.cluster_id(),
+            stored_digest: [0; 16],
+            version: ClusterVersion::default(),
+            runs: ClusterVersion::with_machine(machine.machine_version()),
+            machine,
+            divergence: Divergence::new(0),
+            applied: Index::ZERO,
+            generation: Generation::ZERO,
+            membership: members,
+            time: LogTime::ZERO,
+            sessions: Sessions::new(&Limits::IN_FORCE),
+        }
+    }
+
+    /// Compares digests of the state with the other replicas every so many entries; 0 for never.
+    #[must_use]
+    pub fn comparing_every(mut self, entries: u64) -> Self {
+        self.divergence = Divergence::new(entries);
+        self
+    }
+
+    /// The cluster was bootstrapped with these members. If the cluster begins with a state, the log continues behind the snapshot of it.
+    pub fn bootstrapped(&mut self, members: Membership) {
+        let initial = self.origin.get().and_then(|origin| origin.initial);
+        if let Some(initial) = initial.filter(|_| !members.voters().is_empty()) {
+            self.applied = self.applied.max(initial.index);
+        }
+        self.membership = members;
+    }
+
+    /// A digest of the state for the other replicas, and the entry after which it was computed.
+    pub fn take_digest(&mut self) -> Option<(Index, u64)> {
+        self.divergence.take_own()
+    }
+
+    /// The state, for reading.
+    pub const fn machine(&self) -> &S {
+        &self.machine
+    }
+
+    /// The state machine, with what was applied to it.
+    pub fn into_machine(self) -> S {
+        self.machine
+    }
+
+    /// Everything up to here is applied.
+    pub const fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// The log time of the last applied entry.
+    pub const fn log_time(&self) -> LogTime {
+        self.time
+    }
+
+    /// The version that the members have agreed on, as of the last applied entry.
+    pub const fn cluster_version(&self) -> ClusterVersion {
+        self.version
+    }
+
+    /// The version that this node runs.
+    pub(crate) const fn runs(&self) -> ClusterVersion {
+        self.runs
+    }
+
+    /// Whether the state machine persists its state itself, and is ahead of the replay since the start: its state is later than `applied`.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.own.is_some_and(|own| own > self.applied)
+    }
+
+    /// Applies one entry, and passes the reply to each command to `reply`.
+    ///
+    /// # Errors
+    /// [`Failure`] when the state machine fails or panics, or a command cannot be decoded. The entry then does not
+    /// count as applied, and nothing more may be.
+    pub fn apply(&mut self, entry: &Entry, reply: impl FnMut(Reply<S::Response>)) -> Result<(), Failure> {
+        if entry.index != self.applied.next() {
+            return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
+        }
+        self.time = self.time.max(entry.time);
+        self.follow_origin()?;
+        match entry.kind {
+            EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => self.agree(entry)?,
+            // The state machine holds it already.
+            _ if self.own.is_some_and(|own| own >= entry.index) => {}
+            EntryKind::Commands => self.apply_commands(entry, reply)?,
+            EntryKind::Sessions => self.apply_sessions(entry, reply)?,
+            EntryKind::Digest => self.divergence.reported(entry, &self.membership)?,
+            EntryKind::Membership | EntryKind::Noop => {}
+        }
+        if entry.kind == EntryKind::Membership {
+            self.membership = Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
+        }
+        self.applied = entry.index;
+        self.generation = entry.generation;
+        if self.divergence.is_due(entry.index) && !self.is_ahead() {
+            let machine = &self.machine;
+            let digest = catch_panic(|| Ok(machine.digest()))?;
+            self.divergence.computed(entry.index, digest);
+        }
+        Ok(())
+    }
+
+    /// The members agree on a version, which is in force from the next entry on.
+    fn agree(&mut self, entry: &Entry) -> Result<(), Failure> {
+        let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
+        self.runs.check(version, &format!("entry {}", entry.index))?;
+        self.version = self.version.highest(version);
+        if let Some(id) = ClusterVersion::cluster_id_in(entry) {
+            self.origin.get_or_init(|| Origin { id, initial: None });
+        }
+        self.label_machine()?;
+        self.announce_version()
+    }
+
+    /// Passes the version in force to the state machine, if there is one: it starts with version 0.
+    fn announce_version(&mut self) -> Result<(), Failure> {
+        let (machine, version) = (&mut self.machine, self.version.machine);
+        if version == 0 {
+            return Ok(());
+        }
+        catch_panic(|| {
+            machine.version_agreed(version);
+            Ok(())
+        })
+    }
+
+    fn apply_commands(
+        &mut self,
+        entry: &Entry,
+        mut reply: impl FnMut(Reply<S::Response>),
+    ) -> Result<(), Failure> {
+        let reached = Cell::new(self.at(entry, 0));
+        let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
+            let at = ApplyContext { offset, ..reached.get() };
+            reached.set(at);
+            let command = command.map_err(|error| Failure(error.to_string()))?;
+            Ok((at, decoded(command)?))
+        });
+        let (machine, mut answered) = (&mut self.machine, 0);
+        let applied = catch_panic(|| {
+            machine.apply_batch(commands, |answer| {
+                answered += 1;
+                reply(Reply::Answer(answer));
+            })
+        });
+        applied.map_err(|failure| failed(reached.get(), &failure.0))?;
+        if answered == entry.count {
+            return Ok(());
+        }
+        let cause = format!("the state machine gave {answered} answers to {} commands", entry.count);
+        Err(failed(reached.get(), &cause))
+    }
+
+    fn apply_sessions(
+        &mut self,
+        entry: &Entry,
+        mut reply: impl FnMut(Reply<S::Response>),
+    ) -> Result<(), Failure> {
+        for (offset, command) in (0..).zip(entry.commands()) {
+            let at = self.at(entry, offset);
+            let command = command.map_err(|error| failed(at, &error.to_string()))?;
+            let answer = self.apply_in_session(entry, at, command);
+            reply(Reply::Session(answer.map_err(|failure| failed(at, &failure.0))?));
+        }
+        Ok(())
+    }
+
+    fn at(&self, entry: &Entry, offset: u32) -> ApplyContext {
+        ApplyContext { index: entry.index, offset, time: self.time }
+    }
+
+    fn carry_out(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
+        let (machine, mut given) = (&mut self.machine, None);
+        catch_panic(|| {
+            let command = decoded(command)?;
+            machine.apply_batch(std::iter::once(Ok((at, command))), |answer| given = Some(answer))
+        })?;
+        given.ok_or_else(|| Failure("the state machine gave no answer".to_owned()))
+    }
+
+    /// Carries out a command of a session once, and gives every retry the same answer.
+    fn apply_in_session(
+        &mut self,
+        entry: &Entry,
+        at: ApplyContext,
+        mut command: Bytes,
+    ) -> Result<Result<SessionAnswer, Error>, Failure> {
+        let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
+        let (session, sequence, acknowledged) = match op {
+            SessionOp::Open { .. } if self.own.is_some() => {
+                return Ok(Err(Error::Refused { reason: NO_SESSIONS.to_owned() }));
+            }
+            SessionOp::Open { idle_max_ms } => {
+                let session = self.session_id(entry, at, &command);
+                self.sessions.open(session, idle_max_ms, at.time);
+                return Ok(Ok(SessionAnswer::Opened(session)));
+            }
+            SessionOp::Close { session } => {
+                self.sessions.close(session, at.time);
+                return Ok(Ok(SessionAnswer::Closed));
+            }
+            SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
+        };
+        Ok(match self.sessions.receive(session, sequence, acknowledged, at.time) {
+            Receipt::New => {
+                let answer = self.carry_out(at, command)?;
+                let bytes = responses::encode(&answer, at);
+                if !mutated("node/answers-not-remembered") {
+                    self.sessions.remember(session, sequence, bytes.clone());
+                }
+                Ok(bytes.map_or(SessionAnswer::CarriedOut, SessionAnswer::Answered))
+            }
+            Receipt::Repeated(answer) => Ok(SessionAnswer::Answered(answer)),
+            Receipt::CarriedOut => Ok(SessionAnswer::CarriedOut),
+            Receipt::Acknowledged => Err(Error::OutcomeUnknown { reason: ACKNOWLEDGED }),
+            Receipt::Refused(reason) => Err(Error::Refused { reason: reason.to_owned() }),
+            Receipt::Unknown => Err(Error::SessionExpired { session }),
+        })
+    }
+
+    /// The state as it is now.
+    ///
+    /// # Errors
+    /// [`Failure`] when the state machine panics, or is ahead of the entries that were replayed since the start.
+    pub fn snapshot(&self) -> Result<PointInTime<S::Snapshot>, Failure> {
+        if self.is_ahead() {
+            return Err(Failure("the state machine is ahead of the entries replayed so far".to_owned()));
+        }
+        let mut mark = SnapshotMark {
+            index: self.applied,
+            generation: self.generation,
+            membership: self.membership.clone(),
+        };
+        if mutated("node/snapshot-of-the-wrong-index") {
+            mark.index = mark.index.prev();
+        }
+        let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
+        let header = self.snapshot_header();
+        let proofreading = proofreading::Proofreading::of::<S>(self.version.machine);
+        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofreading })
+    }
+
+    /// Replaces the state by a snapshot's. A state machine that has persisted as much itself keeps its state.
+    ///
+    /// # Errors
+    /// [`Failure`] when the bytes are no snapshot of this state machine.
+    pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
+        let members = &mark.membership;
+        let has_stores = members.members().any(|member| members.store(member).is_some());
+        if has_stores || mark.generation != Generation::ZERO {
+            return self.read_snapshot(mark, from, true);
+        }
+        // The snapshot precedes a bootstrap: its origin is that of the cluster that it was copied from.
+        if members.voters().len() < 2 {
+            return self.read_snapshot(mark, from, false);
+        }
+        let mut from = Digesting::new(from);
+        self.read_snapshot(mark, &mut from, false)?;
+        io::copy(&mut from, &mut io::sink())?;
+        self.stored_digest = from.finish();
+        Ok(())
+    }
+
+    fn read_snapshot(
+        &mut self,
+        mark: SnapshotMark,
+        from: &mut dyn Read,
+        is_own: bool,
+    ) -> Result<(), Failure> {
+        let SnapshotHeader { time, version, origin, has_sessions } = SnapshotHeader::read_from(from)?;
+        self.runs.check(version, "the snapshot")?;
+        origin.filter(|_| is_own).map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        let limits = &Limits::IN_FORCE;
+        let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
+        self.version = version;
+        if self.own.is_none_or(|own| own < mark.index) {
+            let machine = &mut self.machine;
+            catch_panic(|| machine.restore_at(version.machine, from))?;
+            self.machine_cluster = self.machine.cluster_id();
+            self.label_machine()?;
+        }
+        self.announce_version()?;
+        self.time = time;
+        if mutated("node/log-time-not-restored") {
+            self.time = LogTime::ZERO;
+        }
+        if !mutated("node/snapshot-without-sessions") {
+            self.sessions = sessions;
+        }
+        self.applied = mark.index;
+        self.generation = mark.generation;
+        self.membership = mark.membership;
+        Ok(())
+    }
+}
+
+const NO_SESSIONS: &str =
+    "this state machine keeps its state itself, and the answers of sessions could not be kept with it";
+const ACKNOWLEDGED: &str =
+    "the client has acknowledged this command already, and no longer waits for its answer";
+
+/// Part of tokio's panic when code waits for a future or a channel on a thread of its runtime.
+const TOKIO_REFUSES_TO_WAIT: &str = "from within a runtime";
+const NEEDS_THREAD: &str =
+    "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
+
+/// Runs code of the state machine's author: a panic there is a failure like any other.
+pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    let panicked = |message: String| {
+        let remedy = if message.contains(TOKIO_REFUSES_TO_WAIT) { NEEDS_THREAD } else { "" };
+        Err(Failure(format!("the state machine panicked: {message}{remedy}")))
+    };
+    caught(work).unwrap_or_else(panicked)
+}
+
+/// Decodes a command from the log.
+fn decoded<C: Payload>(command: Bytes) -> Result<C, Failure> {
+    let problem = "its bytes are no command of this state machine, so another version of it wrote them";
+    C::decode(command).map_err(|error| Failure(format!("{problem} ({error})")))
+}
+
+fn failed(at: ApplyContext, cause: &str) -> Failure {
+    Failure(format!(
+        "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can carry this out",
+        at.index, at.offset
+    ))
+}

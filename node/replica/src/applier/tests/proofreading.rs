@@ -1,0 +1,48 @@
+//! Every snapshot up to a size is read back, whatever the build profile.
+
+use std::io::Read;
+
+use consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachine};
+
+use crate::applier::Applier;
+use crate::applier::proofreading::READ_BACK_BYTES_MAX;
+
+/// Writes this many bytes, and cannot read them.
+struct Unreadable(usize);
+
+impl StateMachine for Unreadable {
+    type Command = ();
+    type Response = ();
+    type Snapshot = SerdeSnapshot<String>;
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+    fn snapshot(&self) -> Self::Snapshot {
+        SerdeSnapshot("x".repeat(self.0))
+    }
+
+    fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
+        Err(Failure("a field is missing".to_owned()))
+    }
+
+    fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        Self(0).restore(from)
+    }
+}
+
+#[test]
+fn snapshot_without_the_option_is_read_back_up_to_the_limit() {
+    let write = |bytes| {
+        let point = Applier::new(Unreadable(bytes), Membership::default()).snapshot().unwrap();
+        point.write_to(&mut std::io::sink())
+    };
+    let refused = write(READ_BACK_BYTES_MAX - 8).unwrap_err();
+    assert!(refused.to_string().contains("a field is missing"), "{refused}");
+    write(READ_BACK_BYTES_MAX).unwrap();
+}
+
+#[test]
+fn initial_snapshot_unreadable_fails() {
+    let refused = crate::write_initial_snapshot(&Unreadable(5), &mut Vec::new()).unwrap_err();
+    assert!(refused.to_string().contains("a field is missing"), "{refused}");
+}

@@ -1,0 +1,207 @@
+//! [`ClusterVersion`]: what every member can do, as the members have agreed in the log.
+//!
+//! A change in what all replicas do must take effect at one index of the log, and only once every member supports it. So members tell each
+//! other which version they run. Once all run a later one than the agreed one, the lowest of them is proposed. It is in force from the next
+//! entry on, and never goes down again.
+//!
+//! A member of the first release reports nothing, so it counts as version 0, and never gets an entry or a snapshot of what follows.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use consensus_api::{ClusterId, Entry, EntryKind, Error, Failure, NodeId};
+
+/// What quorate itself does alike on every member. A change of that must raise it, and depend on the agreed version
+/// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
+const CORE: u32 = CLUSTER_IDS;
+
+/// From this level on a cluster has an ID, and session IDs have a random part.
+const CLUSTER_IDS: u32 = 1;
+
+/// A version that members run, or have agreed on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+#[non_exhaustive]
+pub struct ClusterVersion {
+    /// The version of quorate itself: what its nodes do alike beside the state machine. Versions 0.1.0 and 0.1.1 have level 0.
+    pub core: u32,
+    /// The version of the state machine: see [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
+    pub machine: u32,
+}
+
+impl ClusterVersion {
+    /// What this build runs, with a state machine of that version.
+    pub const fn with_machine(machine: u32) -> Self {
+        Self { core: CORE, machine }
+    }
+
+    /// The version of a cluster that got its ID at its bootstrap, before any agreement.
+    pub(crate) const BOOTSTRAPPED: Self = Self { core: CLUSTER_IDS, machine: 0 };
+
+    /// Whether members with this version know cluster IDs.
+    pub(crate) const fn has_cluster_ids(self) -> bool {
+        self.core >= CLUSTER_IDS
+    }
+
+    /// Whether a member with this version can do everything that the other version requires.
+    pub(crate) const fn covers(self, other: Self) -> bool {
+        self.core >= other.core && self.machine >= other.machine
+    }
+
+    /// What both can do.
+    pub(crate) fn lowest(self, other: Self) -> Self {
+        Self { core: self.core.min(other.core), machine: self.machine.min(other.machine) }
+    }
+
+    /// What either can do.
+    pub(crate) fn highest(self, other: Self) -> Self {
+        Self { core: self.core.max(other.core), machine: self.machine.max(other.machine) }
+    }
+
+    /// Fails if a member with this version could not continue after an agreement on `agreed`. `what` is the source of that.
+    pub fn check(self, agreed: Self, what: &str) -> Result<(), Failure> {
+        if self.covers(agreed) {
+            return Ok(());
+        }
+        let (machine, core) = (agreed.machine, agreed.core);
+        Err(Failure(if self.machine < machine {
+            format!(
+                "all members have agreed on version {machine} of the state machine, as {what} says, and this node runs version \
+                 {}; start it with version {machine} or a later one",
+                self.machine
+            )
+        } else {
+            format!(
+                "all members have agreed, as {what} says, on level {core} of quorate, and this node's build has level {}; start it with \
+                 a build as new as theirs",
+                self.core
+            )
+        }))
+    }
+
+    /// Appends the encoding. Later versions append to it.
+    pub(crate) fn encode(self, out: &mut impl BufMut) {
+        out.put_u32_le(self.core);
+        out.put_u32_le(self.machine);
+    }
+
+    pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
+        Ok(Self { core: from.try_get_u32_le()?, machine: from.try_get_u32_le()? })
+    }
+
+    /// The body of the entry that agrees on this version: one command of an entry of sessions, in place of a session's operation. A member
+    /// of the first release gets it only if it was added or brought back later, and stops there with an error.
+    ///
+    /// `id` follows the version. The ID in the first such entry becomes the ID of a cluster that has none.
+    pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
+        let mut command = vec![AGREEMENT];
+        self.encode(&mut command);
+        if self.has_cluster_ids() {
+            command.put_slice(&id.0);
+        }
+        [&(command.len() as u32).to_le_bytes()[..], &command].concat().into()
+    }
+
+    /// The cluster ID in an entry that [agrees](Self::agreed_in) on a version.
+    pub(crate) fn cluster_id_in(agreement: &Entry) -> Option<ClusterId> {
+        agreement.body.get(13..)?.first_chunk().copied().map(ClusterId)
+    }
+
+    /// The version that this entry agrees on, if it is one that does.
+    #[inline]
+    pub(crate) fn agreed_in(entry: &Entry) -> Option<Self> {
+        let agrees = entry.kind == EntryKind::Sessions && entry.body.get(4) == Some(&AGREEMENT);
+        agrees.then(|| Self::decode(&mut entry.body.slice(5..)).ok()).flatten()
+    }
+}
+
+/// The first byte of such a command. No operation of a session begins with it.
+const AGREEMENT: u8 = 4;
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "version {} of the state machine on level {} of quorate", self.machine, self.core)
+    }
+}
+
+/// How far the members of a cluster have come with an upgrade, as one of them knows it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct Upgrade {
+    /// The version that all members have agreed on.
+    pub agreed: ClusterVersion,
+    /// The version that this member runs. Higher than the agreed one while others are still to be upgraded.
+    pub own: ClusterVersion,
+    /// The members that run less than this one, and their versions: `None` for one that is unreachable or of the first release.
+    pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
+    /// Set if the members have not agreed on more for so long, although none is known to be behind.
+    pub(crate) waited: Option<Duration>,
+}
+
+impl Upgrade {
+    /// Whether members can carry out a command that needs this version of the state machine. `None` while that is about to be known.
+    pub fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
+        if machine <= self.agreed.machine {
+            return Some(Ok(()));
+        }
+        let needs = format!("the command needs version {machine} of the state machine");
+        if machine > self.own.machine {
+            let reason = format!("{needs}, and this node runs version {}", self.own.machine);
+            return Some(Err(Error::Refused { reason }));
+        }
+        if let Some(who) = self.keeps_back(machine) {
+            return Some(Err(Error::Refused { reason: format!("{needs}: {who}") }));
+        }
+        self.waited.map(|waited| Err(Error::NoLeader { waited, removed: None }))
+    }
+
+    /// Names the members that keep others from using this version of the state machine; `None` if none is known yet.
+    fn keeps_back(&self, machine: u32) -> Option<String> {
+        let words = self.behind.iter().filter_map(|(node, version)| match version {
+            Some(version) if version.machine >= machine => None,
+            Some(version) => Some(format!("node {node} runs version {}; upgrade it first", version.machine)),
+            None => Some(format!(
+                "node {node} has not reported which version it runs; start it, or upgrade it first"
+            )),
+        });
+        let words: Vec<_> = words.collect();
+        (!words.is_empty()).then(|| words.join("; "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use consensus_api::{LogTime, ProposalId, SessionOp};
+
+    use super::*;
+
+    fn version(core: u32, machine: u32) -> ClusterVersion {
+        ClusterVersion { core, machine }
+    }
+
+    #[test]
+    fn an_entry_that_agrees_is_distinguished_from_one_of_sessions() {
+        let entry = |body| Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body);
+        let agreement = entry(version(1, 7).agreement(ClusterId([3; 16])));
+        assert_eq!(ClusterVersion::cluster_id_in(&agreement), Some(ClusterId([3; 16])));
+        assert_eq!(ClusterVersion::agreed_in(&agreement), Some(version(1, 7)));
+        let mut command = agreement.commands().next().expect("one").expect("a whole one");
+        let error = SessionOp::decode(&mut command).expect_err("a member of the first release stops at it");
+        assert!(error.0.contains("unknown kind"), "{error}");
+        let mut body = BytesMut::new();
+        let op = SessionOp::Open { idle_max_ms: 5 };
+        consensus_api::Commands::push_in_session(&mut body, &op, &[]).expect("a small one");
+        assert_eq!(ClusterVersion::agreed_in(&entry(body.freeze())), None);
+        assert_eq!(ClusterVersion::agreed_in(&entry(agreement.body.slice(..9))), None);
+    }
+
+    #[test]
+    fn who_runs_less_is_named() {
+        let behind = vec![(NodeId(1), Some(version(1, 2))), (NodeId(2), Some(version(1, 0)))];
+        let mut upgrade = Upgrade { behind, ..Upgrade::default() };
+        assert_eq!(upgrade.keeps_back(2).as_deref(), Some("node 2 runs version 0; upgrade it first"));
+        upgrade.behind.truncate(1);
+        assert_eq!(upgrade.keeps_back(2), None);
+    }
+}

@@ -1,0 +1,363 @@
+//! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::mutation::mutated;
+use consensus_api::{Index, Membership, MembershipError, MessageError, NodeId, StoreId};
+
+/// Ids of admin requests have this bit set, those of proposals never.
+pub(crate) const ADMIN: u64 = 1 << 63;
+/// Ids of forced admin requests have this bit set, too. A leader that does not know the bit treats them as usual.
+pub(crate) const FORCED: u64 = 1 << 62;
+/// The id of the leader's own request to record the members' addresses. No caller waits for it.
+pub(crate) const ADDRESSES: u64 = ADMIN | FORCED;
+
+/// An operator's request: a change rather than a membership. The leader applies it to the current members, so that none undoes another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AdminRequest {
+    /// Adds a member without a vote, at this address (empty: unknown).
+    AddLearner {
+        /// The node.
+        node: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// Gives a member a vote, once it has caught up.
+    Promote {
+        /// The node.
+        node: NodeId,
+    },
+    /// Removes a member.
+    Remove {
+        /// The node.
+        node: NodeId,
+    },
+    /// Changes a member's address.
+    SetAddress {
+        /// The node.
+        node: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// Readmits a member that lost the data on its disk. First a voter loses its vote, and is still known by its old disk. Once that is
+    /// committed, the same request replaces the old disk by the new one.
+    Readmit {
+        /// The node.
+        node: NodeId,
+        /// The disk it had. If it has another by then, the request is late, and has no effect.
+        lost: StoreId,
+        /// The disk it has now.
+        store: StoreId,
+    },
+    /// Replaces all members, with their addresses.
+    Replace {
+        /// The new membership.
+        membership: Membership,
+    },
+    /// Transfers leadership to another member.
+    Transfer {
+        /// That member; `None` for the one that the leader chooses.
+        to: Option<NodeId>,
+    },
+}
+
+/// The outcome of an admin request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum AdminOutcome {
+    /// It is done.
+    Done,
+    /// It did not take effect, and may be retried.
+    NotTaken,
+    /// It did not take effect, for this reason.
+    Refused(String),
+    /// It is unknown whether it took effect.
+    Unknown,
+}
+
+/// See [`AdminRequest::forced`].
+const FORCED_MARK: Index = Index(u64::MAX);
+
+const ADD_LEARNER: u8 = 1;
+const PROMOTE: u8 = 2;
+const REMOVE: u8 = 3;
+const SET_ADDRESS: u8 = 4;
+const REPLACE: u8 = 5;
+const TRANSFER: u8 = 6;
+const READMIT: u8 = 7;
+
+impl AdminRequest {
+    /// The membership that this request makes of the current one; `None` if it changes none.
+    ///
+    /// # Errors
+    /// A sentence that says what is wrong and what to do.
+    pub(crate) fn apply(&self, to: &Membership) -> Result<Option<Membership>, String> {
+        let build = |voters: &[NodeId], learners: &[NodeId]| {
+            let built = Membership::new(voters.iter().copied(), [], learners.iter().copied());
+            built.map(|built| built.with_member_info_of(to))
+        };
+        let words = |error: MembershipError| error.to_string();
+        let known = |node: &NodeId, remedy| {
+            let unknown = || format!("node {node} is no member; {remedy}");
+            to.contains(*node).then_some(()).ok_or_else(unknown)
+        };
+        let changed = match self {
+            Self::AddLearner { node, address } => {
+                if to.is_voter(*node) {
+                    return Err(format!(
+                        "node {node} is a voter already; remove it first, if it is to lose its vote"
+                    ));
+                }
+                let grown = build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(words)?;
+                grown.with_address(*node, address).map_err(words)?
+            }
+            Self::Promote { node } => {
+                known(node, "add it first")?;
+                build(&[to.voters(), &[*node]].concat(), to.learners()).map_err(words)?
+            }
+            Self::Remove { node } => {
+                known(node, "there is nothing to remove")?;
+                let without =
+                    |of: &[NodeId]| of.iter().copied().filter(|other| other != node).collect::<Vec<_>>();
+                build(&without(to.voters()), &without(to.learners())).map_err(words)?
+            }
+            Self::SetAddress { node, address } => {
+                known(node, "add it first")?;
+                to.clone().with_address(*node, address).map_err(words)?
+            }
+            Self::Readmit { node, .. } if !to.contains(*node) => {
+                return known(node, "add it first").map(|()| None);
+            }
+            Self::Readmit { node, lost, .. } if to.store(*node) != Some(*lost) => to.clone(),
+            Self::Readmit { node, store, .. } => {
+                let mut loses_vote = to.is_voter(*node);
+                loses_vote &= !mutated("node/quarantine-keeps-its-vote");
+                let to = to.clone();
+                let changed =
+                    if loses_vote { to.with_return_of(*node) } else { to.with_store(*node, *store) };
+                changed.map_err(words)?
+            }
+            // It may be older than a member's new disk. Only the cluster knows which disk is whose.
+            Self::Replace { membership } => on_any_disk(membership).with_member_info_of(to),
+            Self::Transfer { .. } => return Ok(None),
+        };
+        check_addresses(&changed, to)?;
+        Ok(Some(changed))
+    }
+
+    /// These members, whichever of them answer. On its way from a handle to the replica, such a request is marked by an index at which no
+    /// caller can have a change take effect: only engines choose that index.
+    pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
+        Ok(Self::Replace { membership: membership.with_effect_from([], FORCED_MARK)? })
+    }
+
+    /// The request itself, and whether it is [forced](Self::forced).
+    pub(crate) fn split_forced(self) -> (Self, bool) {
+        match self {
+            Self::Replace { membership } if membership.effective_from() == Some(FORCED_MARK) => {
+                (Self::Replace { membership: membership.without_outgoing() }, true)
+            }
+            other => (other, false),
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        let (kind, node, text) = match self {
+            Self::AddLearner { node, address } => (ADD_LEARNER, *node, Bytes::from(address.clone())),
+            Self::Promote { node } => (PROMOTE, *node, Bytes::new()),
+            Self::Remove { node } => (REMOVE, *node, Bytes::new()),
+            Self::SetAddress { node, address } => (SET_ADDRESS, *node, Bytes::from(address.clone())),
+            Self::Readmit { node, lost, store } => {
+                (READMIT, *node, [lost.0.to_le_bytes(), store.0.to_le_bytes()].concat().into())
+            }
+            Self::Replace { membership } => (REPLACE, NodeId::default(), membership.encode()),
+            Self::Transfer { to } => {
+                let named: &'static [u8] = if to.is_some() { b"1" } else { b"" };
+                (TRANSFER, to.unwrap_or_default(), Bytes::from_static(named))
+            }
+        };
+        out.put_u8(kind);
+        out.put_u64_le(node.0);
+        out.put_slice(&text);
+    }
+
+    pub(crate) fn decode(mut from: Bytes) -> Result<Self, MessageError> {
+        let (kind, node) = (from.try_get_u8()?, NodeId(from.try_get_u64_le()?));
+        let text = || String::from_utf8(from.to_vec()).map_err(|_| MessageError("an address is no text"));
+        let request = match kind {
+            ADD_LEARNER => Self::AddLearner { node, address: text()? },
+            PROMOTE => Self::Promote { node },
+            REMOVE => Self::Remove { node },
+            SET_ADDRESS => Self::SetAddress { node, address: text()? },
+            REPLACE => {
+                let membership = Membership::decode(&from).map_err(|_| MessageError("not a membership"))?;
+                Self::Replace { membership }
+            }
+            READMIT => {
+                let mut disks = from.clone();
+                let (lost, store) = (StoreId(disks.try_get_u128_le()?), StoreId(disks.try_get_u128_le()?));
+                Self::Readmit { node, lost, store }
+            }
+            TRANSFER => Self::Transfer { to: (!from.is_empty()).then_some(node) },
+            _ => return Err(MessageError("an unknown admin request")),
+        };
+        let mut again = BytesMut::new();
+        request.encode(&mut again);
+        let rest = &again[9..];
+        if rest == from { Ok(request) } else { Err(MessageError("bytes are left over")) }
+    }
+}
+
+impl AdminOutcome {
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        match self {
+            Self::Done => out.put_u8(1),
+            Self::NotTaken => out.put_u8(2),
+            Self::Refused(reason) => {
+                out.put_u8(3);
+                out.put_slice(reason.as_bytes());
+            }
+            Self::Unknown => out.put_u8(4),
+        }
+    }
+
+    pub(crate) fn decode(mut from: Bytes) -> Result<Self, MessageError> {
+        match (from.try_get_u8()?, from.is_empty()) {
+            (1, true) => Ok(Self::Done),
+            (2, true) => Ok(Self::NotTaken),
+            (3, _) => Ok(Self::Refused(String::from_utf8_lossy(&from).into_owned())),
+            (4, true) => Ok(Self::Unknown),
+            _ => Err(MessageError("an unknown outcome")),
+        }
+    }
+}
+
+/// Refuses to give a member the address of another one: connections to one of them would reach the other.
+pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Result<(), String> {
+    for node in changed.members() {
+        let Some(address) = changed.address(node).filter(|address| before.address(node) != Some(address))
+        else {
+            continue;
+        };
+        let there = |other: &NodeId| *other != node && changed.address(*other) == Some(address);
+        if let Some(other) = changed.members().find(there) {
+            return Err(at_the_same_place(node, other, address));
+        }
+    }
+    Ok(())
+}
+
+fn at_the_same_place(node: NodeId, other: NodeId, address: &str) -> String {
+    format!(
+        "node {other} is found at {address}; give node {node} the address at which it listens itself, or remove or move node {other} first"
+    )
+}
+
+/// The same members at the same addresses, without their disks.
+pub fn on_any_disk(members: &Membership) -> Membership {
+    members.members().fold(members.clone(), |described, node| {
+        described.clone().with_store(node, StoreId::default()).unwrap_or(described)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn members(voters: &[u64], learners: &[u64]) -> Membership {
+        Membership::new(ids(voters), [], ids(learners)).unwrap()
+    }
+
+    #[test]
+    fn wishes_become_memberships() {
+        let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
+        let (node, address) = (NodeId(4), "d".to_owned());
+        let made = |request: AdminRequest| request.apply(&now).map(Option::unwrap);
+        let added = made(AdminRequest::AddLearner { node, address }).unwrap();
+        assert_eq!(
+            (added.learners(), added.address(node), added.address(NodeId(2))),
+            (&ids(&[3, 4])[..], Some("d"), Some("b"))
+        );
+        let promoted = made(AdminRequest::Promote { node: NodeId(3) }).unwrap();
+        assert!(promoted.has_same_members(&members(&[1, 2, 3], &[])));
+        let removed = made(AdminRequest::Remove { node: NodeId(2) }).unwrap();
+        assert!(removed.has_same_members(&members(&[1], &[3])) && removed.address(NodeId(2)).is_none());
+        let moved = made(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }).unwrap();
+        assert_eq!((moved.address(NodeId(3)), moved.address(NodeId(2))), (Some("c"), Some("b")));
+        let now = now.clone().with_store(NodeId(2), StoreId(8)).unwrap();
+        let looked_up_before = now.clone().with_store(NodeId(2), StoreId(7)).unwrap();
+        assert_eq!(AdminRequest::Replace { membership: looked_up_before }.apply(&now), Ok(Some(now.clone())));
+        let of_non_members =
+            [AdminRequest::Promote { node }, AdminRequest::SetAddress { node, address: "d".to_owned() }];
+        assert!(
+            of_non_members.into_iter().all(|request| made(request).unwrap_err().contains("add it first"))
+        );
+        assert!(made(AdminRequest::AddLearner { node: NodeId(1), address: String::new() }).is_err());
+        assert_eq!(AdminRequest::Transfer { to: None }.apply(&now), Ok(None));
+    }
+
+    #[test]
+    fn no_node_takes_the_address_of_another() {
+        let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
+        let refused = |request: AdminRequest| request.apply(&now).unwrap_err();
+        let added = refused(AdminRequest::AddLearner { node: NodeId(4), address: "b".to_owned() });
+        assert!(added.contains("node 2 is found at b; give node 4 the address"), "{added}");
+        assert!(
+            refused(AdminRequest::SetAddress { node: NodeId(3), address: "b".to_owned() }).contains("node 2")
+        );
+        let both = members(&[1, 2, 3], &[]).with_address(NodeId(1), "b").unwrap();
+        assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
+        // Equal addresses that an earlier version accepted can be corrected, and block nothing else.
+        let alike = now.with_address(NodeId(3), "b").unwrap();
+        assert!(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }.apply(&alike).is_ok());
+        assert!(AdminRequest::Promote { node: NodeId(3) }.apply(&alike).is_ok());
+    }
+
+    /// No member may count the promises of the damaged disk, or the messages of the new one, before that is certain.
+    #[test]
+    fn a_voter_on_another_disk_loses_its_vote_before_that_disk_is_its_own() {
+        let (node, old, new) = (NodeId(2), StoreId(7), StoreId(8));
+        let readmitted = |members: &Membership| {
+            AdminRequest::Readmit { node, lost: old, store: new }.apply(members).unwrap().unwrap()
+        };
+        let before = members(&[1, 2, 3], &[4]).with_store(node, old).unwrap();
+        let first = readmitted(&before);
+        assert!(first.has_same_members(&members(&[1, 3], &[2, 4])) && first.returns(node));
+        assert_eq!(first.store(node), Some(old));
+        let second = readmitted(&first);
+        assert!(second.has_same_members(&first) && second.returns(node));
+        assert_eq!(second.store(node), Some(new));
+        let again = AdminRequest::Promote { node }.apply(&second).unwrap().unwrap();
+        assert!(again.has_same_members(&before) && !again.returns(node));
+        assert_eq!(readmitted(&again), again, "asked late, it changes nothing");
+        let later = again.clone().with_store(node, StoreId(9)).unwrap();
+        assert_eq!(readmitted(&later), later, "nor does it for a disk after that");
+    }
+
+    #[test]
+    fn every_admin_request_comes_back_and_nothing_else_does() {
+        let node = NodeId(1 << 40);
+        let admin_requests = [
+            AdminRequest::AddLearner { node, address: "host:1".to_owned() },
+            AdminRequest::Promote { node },
+            AdminRequest::Remove { node },
+            AdminRequest::SetAddress { node, address: String::new() },
+            AdminRequest::Readmit { node, lost: StoreId(7), store: StoreId(1 << 100) },
+            AdminRequest::Replace { membership: members(&[1], &[2]) },
+            AdminRequest::Transfer { to: Some(node) },
+            AdminRequest::Transfer { to: None },
+        ];
+        for request in admin_requests {
+            let mut out = BytesMut::new();
+            request.encode(&mut out);
+            let bytes = out.freeze();
+            assert_eq!(AdminRequest::decode(bytes.clone()), Ok(request));
+            assert!((0..9).all(|cut| AdminRequest::decode(bytes.slice(..cut)).is_err()));
+        }
+        for kind in 0..=u8::MAX {
+            let _ = AdminRequest::decode(vec![kind; 30].into());
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! [`Origin`]: the ID of a cluster, and the state that the cluster began with.
+//!
+//! A node stores the origin in the hard state of its log and in its snapshots. `docs/dev/store-identity.md` explains how members get it.
+
+pub(crate) mod hard_state;
+pub(crate) mod initial_state;
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::{Buf, BufMut, TryGetError};
+use consensus_api::{ClusterId, Identity, Membership};
+use sha2::{Digest, Sha256};
+
+use crate::origin::initial_state::InitialState;
+
+/// What distinguishes a cluster from every other cluster of the same name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Origin {
+    pub id: ClusterId,
+    /// `None` if the cluster got its ID in an upgrade.
+    pub(crate) initial: Option<InitialState>,
+}
+
+/// The origin of a node, shared by its replica, its applier and its handles. It is set once, before the first entry that depends on it
+/// is applied.
+pub type SharedOrigin = Arc<OnceLock<Origin>>;
+
+impl Origin {
+    /// The origin of a new cluster. Store IDs are random, and all initial members know the same store IDs. So all derive the same random
+    /// cluster ID, also after a restart during the bootstrap.
+    pub(crate) fn of_bootstrap(identity: &Identity, members: &Membership, initial: InitialState) -> Self {
+        let mut sha = Sha256::new_with_prefix(identity.cluster.as_str());
+        for member in members.members() {
+            sha.update(members.store(member).unwrap_or_default().0.to_le_bytes());
+        }
+        Self { id: ClusterId(truncated(sha)), initial: Some(initial) }
+    }
+
+    /// The ID that this process proposes for a cluster that has none.
+    pub(crate) fn proposed_id(identity: &Identity) -> ClusterId {
+        let sha = Sha256::new_with_prefix(identity.store.0.to_le_bytes());
+        ClusterId(truncated(sha.chain_update(identity.incarnation.0.to_le_bytes())))
+    }
+
+    /// Appends the encoding: 16 bytes of ID, then an optional [`InitialState`].
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
+        out.put_slice(&self.id.0);
+        put_option(self.initial.as_ref(), out, InitialState::encode);
+    }
+
+    pub(crate) fn decode<B: Buf>(from: &mut B) -> Result<Self, TryGetError> {
+        Ok(Self { id: ClusterId(get_array(from)?), initial: get_option(from, InitialState::decode)? })
+    }
+}
+
+/// The first 128 bits of a digest.
+pub(crate) fn truncated(sha: Sha256) -> [u8; 16] {
+    let digest: [u8; 32] = sha.finalize().into();
+    std::array::from_fn(|at| digest[at])
+}
+
+pub(crate) fn get_array(from: &mut impl Buf) -> Result<[u8; 16], TryGetError> {
+    let mut array = [0; 16];
+    from.try_copy_to_slice(&mut array).map(|()| array)
+}
+
+/// Appends 0 for `None`, or 1 and the value.
+pub(crate) fn put_option<T, B: BufMut>(value: Option<&T>, out: &mut B, put: fn(&T, &mut B)) {
+    out.put_u8(value.is_some().into());
+    if let Some(value) = value {
+        put(value, out);
+    }
+}
+
+pub(crate) fn get_option<T, B: Buf>(
+    from: &mut B,
+    get: fn(&mut B) -> Result<T, TryGetError>,
+) -> Result<Option<T>, TryGetError> {
+    if from.try_get_u8()? == 0 { Ok(None) } else { get(from).map(Some) }
+}

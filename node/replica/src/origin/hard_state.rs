@@ -1,0 +1,142 @@
+//! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
+//!
+//! Every storage keeps the hard state as opaque bytes and writes it in order with the entries. So no storage needs to know about cluster
+//! IDs, and no entry is durable before the ID of its cluster.
+//!
+//! ```text
+//!  8 bytes  ff "origin" 01
+//!           the origin
+//!  u8       1 if the engine's hard state follows, else 0
+//! ```
+
+use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use consensus_api::{Batch, LogSummary, NodeId, Op, StartError};
+
+use crate::origin::{Origin, SharedOrigin};
+
+/// No hard state of an engine begins with these bytes.
+const MAGIC: &[u8; 8] = b"\xfforigin\x01";
+
+/// The origin of a node, and what its log needs to store it.
+#[derive(Default, Debug)]
+pub struct StoredOrigin {
+    pub shared: SharedOrigin,
+    is_written: bool,
+    /// The engine's newest hard state, until the origin is written: that write has to repeat it.
+    of_engine: Option<Box<Bytes>>,
+}
+
+impl StoredOrigin {
+    /// Takes the origin out of the hard state of a recovered log.
+    pub fn recover(outline: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
+        let cut_short =
+            |_| StartError::Log { node, problem: "the cluster ID in its hard state is cut short".to_owned() };
+        Ok(match take_origin(outline).map_err(cut_short)? {
+            Some(origin) => {
+                Self { shared: SharedOrigin::new(origin.into()), is_written: true, of_engine: None }
+            }
+            None => Self { of_engine: outline.hard_state.clone().map(Box::new), ..Self::default() },
+        })
+    }
+
+    pub(crate) fn get(&self) -> Option<&Origin> {
+        self.shared.get()
+    }
+
+    /// The write that stores the origin, if the origin is known and was not written yet.
+    pub(crate) fn next_write(&mut self) -> Option<Op> {
+        let origin = self.shared.get().filter(|_| !self.is_written)?;
+        self.is_written = true;
+        Some(Op::HardState(wrap(origin, self.of_engine.take().as_deref())))
+    }
+
+    /// Adds the origin to the engine's hard state in this batch.
+    pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
+        let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
+            (Op::HardState(state), _) if state.starts_with(MAGIC) => Op::HardState(state),
+            (Op::HardState(state), Some(origin)) => Op::HardState(wrap(origin, Some(&state))),
+            (Op::HardState(state), None) => {
+                self.of_engine = Some(Box::new(state.clone()));
+                Op::HardState(state)
+            }
+            (op, _) => op,
+        };
+        batch.into_ops().map(add).collect()
+    }
+}
+
+fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
+    let mut out = BytesMut::from(&MAGIC[..]);
+    origin.encode(&mut out);
+    out.put_u8(of_engine.is_some().into());
+    out.put_slice(of_engine.map_or(&[], |state| state));
+    // A storage keeps the hard state of each group in memory, so it gets no spare capacity.
+    Bytes::copy_from_slice(&out)
+}
+
+fn take_origin(outline: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
+    let Some(state) = outline.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
+    let mut rest = state.slice(MAGIC.len()..);
+    let origin = Origin::decode(&mut rest)?;
+    outline.hard_state = (rest.try_get_u8()? != 0).then_some(rest);
+    Ok(Some(origin))
+}
+
+/// A node's log as its engine sees it: the hard state has no cluster ID. `None` if the hard state is cut short. For simulators.
+#[doc(hidden)]
+pub fn outline_of_engine(outline: &LogSummary) -> Option<LogSummary> {
+    let mut outline = outline.clone();
+    take_origin(&mut outline).ok().map(|_| outline)
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::ClusterId;
+
+    use super::*;
+    use crate::origin::initial_state::InitialState;
+
+    const ORIGIN: Origin = Origin { id: ClusterId([7; 16]), initial: Some(InitialState::BLANK) };
+
+    fn write(stored: &mut StoredOrigin, outline: &mut LogSummary, op: Op) {
+        stored.add_to([op].into_iter().collect()).ops().iter().for_each(|op| outline.replay(op));
+    }
+
+    fn recovered(outline: &LogSummary) -> (Option<Origin>, Option<Bytes>) {
+        let mut outline = outline.clone();
+        (StoredOrigin::recover(&mut outline, NodeId(1)).unwrap().get().copied(), outline.hard_state)
+    }
+
+    #[test]
+    fn origin_written_between_two_votes_keeps_each_vote() {
+        let (mut stored, mut outline) = (StoredOrigin::default(), LogSummary::default());
+        write(&mut stored, &mut outline, Op::HardState("first".into()));
+        assert_eq!(outline.hard_state, Some("first".into()), "version 0.1.1 reads a log without an origin");
+        stored.shared.set(ORIGIN).unwrap();
+        let op = stored.next_write().unwrap();
+        write(&mut stored, &mut outline, op);
+        assert_eq!(recovered(&outline), (Some(ORIGIN), Some("first".into())));
+        assert_eq!(stored.next_write(), None);
+        write(&mut stored, &mut outline, Op::HardState("second".into()));
+        assert_eq!(recovered(&outline), (Some(ORIGIN), Some("second".into())));
+    }
+
+    #[test]
+    fn hard_state_with_an_origin_has_the_documented_bytes() {
+        let origin = Origin { initial: None, ..ORIGIN };
+        assert_eq!(
+            wrap(&origin, Some(&"vote".into())),
+            [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat()
+        );
+    }
+
+    #[test]
+    fn hard_state_cut_short_is_an_error() {
+        let whole = wrap(&ORIGIN, None);
+        for len in MAGIC.len()..whole.len() {
+            let mut outline = LogSummary::default();
+            outline.replay(&Op::HardState(whole.slice(..len)));
+            assert!(StoredOrigin::recover(&mut outline, NodeId(1)).is_err(), "{len}");
+        }
+    }
+}

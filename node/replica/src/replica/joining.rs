@@ -1,0 +1,198 @@
+//! How this node becomes a member of one cluster: with which state, and with which cluster ID.
+
+use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
+
+use crate::cluster_version::ClusterVersion;
+use crate::message::given_state::GivenState;
+use crate::message::hello::Hello;
+use crate::message::peer_message::StoreVerdict;
+use crate::origin::initial_state::InitialState;
+use crate::origin::{Origin, SharedOrigin};
+use crate::replica::members::bootstrap::beginning::Beginning;
+use crate::replica::members::handshake::Relation;
+use crate::replica::{ApplyWork, Replica};
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// The newest committed membership.
+    pub(crate) fn committed_members(&self) -> &Membership {
+        self.members.removal.members_as_of().1
+    }
+
+    /// The state machine has this given state, which nothing has replaced.
+    pub(crate) fn set_given_state(&mut self, state: &InitialState, checksum: Option<GivenState>) {
+        self.members.before_log.set_given(state, checksum);
+    }
+
+    /// Begins to bootstrap a cluster with this state. Without a state, the log's snapshot is not compared.
+    pub(crate) fn bootstrap_with(&mut self, state: Option<InitialState>) {
+        if let Some(bootstrap) = &mut self.members.bootstrap {
+            bootstrap.state = state.unwrap_or(bootstrap.state);
+        }
+        self.continue_bootstrap();
+    }
+
+    /// The ID of the cluster. `None` until the node has bootstrapped or joined a cluster, and while a member runs a version before 0.1.2.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cx.origin.get().map(|origin| origin.id)
+    }
+
+    pub fn shared_origin(&self) -> SharedOrigin {
+        self.cx.origin.shared.clone()
+    }
+
+    /// Withholds entry 1 from new members, if the cluster began without an origin and so may have begun with a state. The state machine can
+    /// take a snapshot once it has got the entries up to `applied`.
+    pub(crate) fn guard_first_entry(&mut self, applied: Index) {
+        let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
+        let has_joined =
+            self.engine.membership().members().next().is_some() || self.cx.standing.last > Index::ZERO;
+        if !is_described && has_joined && self.log.compacted == Index::ZERO {
+            self.apply.queue.guard_first_entry(applied);
+        }
+    }
+
+    /// Writes the origin to the log once it is known.
+    #[cold]
+    pub(crate) fn store_origin(&mut self) {
+        if self.members.is_bootstrapping() {
+            return;
+        }
+        if self.cx.origin.get().is_some_and(|origin| origin.initial.is_some()) {
+            self.members.versions.agree(ClusterVersion::BOOTSTRAPPED);
+        }
+        if let Some(op) = self.cx.origin.next_write() {
+            self.effects.write(op);
+            self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+            self.transfers.await_origin(self.log.writes.last_queued());
+        }
+    }
+
+    /// The cluster has this ID, unless an earlier entry gave it one.
+    pub(crate) fn cluster_id_committed(&mut self, id: ClusterId) {
+        self.cx.origin.shared.get_or_init(|| Origin { id, initial: None });
+    }
+
+    /// Continues to bootstrap the cluster, if this node is doing that. The node can vote only when the initial state is durable.
+    #[cold]
+    pub(crate) fn continue_bootstrap(&mut self) {
+        let Some(beginning) = self.members.continue_bootstrap(&mut self.cx) else { return };
+        let Some(bootstrap) = &mut self.members.bootstrap else { return };
+        if let Some(origin) = beginning.origin {
+            self.cx.origin.shared.get_or_init(|| origin);
+        }
+        if bootstrap.state.index <= self.apply.snapshot {
+            return self.become_member(beginning.members);
+        }
+        self.out.apply.extend([ApplyWork::Bootstrapped(beginning.members.clone()), ApplyWork::Snapshot]);
+        bootstrap.saving = Some(beginning);
+    }
+
+    /// Whether the snapshot of the initial state is being written.
+    pub fn is_saving_initial_state(&self) -> bool {
+        self.members.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.saving.is_some())
+    }
+
+    /// The snapshot of the initial state is durable with this index, or could not be written.
+    pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
+        let saving = self.members.bootstrap.as_ref().and_then(|bootstrap| bootstrap.saving.clone());
+        let Some(Beginning { members, .. }) = saving else { return };
+        let index = match index {
+            Ok(index) => index,
+            Err(cause) => return self.stop(unsaved(&cause)),
+        };
+        self.apply.queue.applied_upto(index);
+        self.apply.queue.skip_to(index);
+        (self.apply.snapshot, self.log.commit) = (index, index);
+        self.members.before_log.is_saved = index == Index::ZERO;
+        self.become_member(members);
+        self.guard_first_entry(Index::ZERO);
+    }
+
+    /// From now on this disk can vote, in a cluster of these members. Without members it waits to be added.
+    pub(crate) fn become_member(&mut self, members: Membership) {
+        let Some(bootstrap) = self.members.bootstrap.take() else { return };
+        let (setup, outline, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
+        match E::recover(setup, &outline) {
+            Ok(engine) => self.engine = engine,
+            Err(error) => return self.stop(error.to_string()),
+        }
+        for op in writes {
+            self.effects.write(op);
+        }
+        self.store_origin();
+        if self.cx.is_hosted {
+            self.engine.hasten_election(self.cx.now, false);
+        }
+        let (node, cluster_id) = (self.cx.identity.node.0, self.cluster_id().map(tracing::field::display));
+        if members.voters().is_empty() {
+            tracing::info!(node, cluster_id, "joins a cluster that is bootstrapped already");
+        } else {
+            tracing::info!(node, cluster_id, "all initial members are known: the cluster is bootstrapped");
+        }
+        self.members.removal.begin(members.clone());
+        self.members.before_log.set_initial_members(members.clone());
+        self.out.apply.push(ApplyWork::Bootstrapped(members));
+        self.step(Event::Applied(self.apply.queue.applied()));
+    }
+
+    /// Takes the hello of a peer. Returns the result of the handshake.
+    pub(super) fn hello_received(
+        &mut self,
+        peer: (NodeId, StoreId),
+        told: (Option<Hello>, Option<StoreVerdict>),
+    ) -> Relation {
+        if self.members.is_bootstrapping() {
+            return Relation::Undecided;
+        }
+        let in_force = self.engine.membership();
+        let was_known = self.members.is_of_cluster(peer, in_force, &self.cx);
+        let relation = self.members.handshake(peer, told, in_force, &mut self.cx);
+        if relation == Relation::Undecided
+            && told.0.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
+        {
+            // An empty node sends nothing else, so only this reports a member that has lost its disk.
+            self.members.admits(peer.0, peer.1, in_force, &mut self.cx);
+        }
+        self.store_origin();
+        if relation == Relation::SameCluster && !was_known {
+            self.record_store(peer.0, peer.1);
+            if self.cx.standing.leader == Some(self.cx.identity.node) {
+                // The peer has dropped what it was sent so far.
+                self.step(Event::Connected(peer.0));
+            }
+        }
+        relation
+    }
+
+    /// Takes a peer's verdict on the store `asked`.
+    pub(super) fn verdict_received(
+        &mut self,
+        peer: (NodeId, StoreId),
+        (asked, verdict): (StoreId, StoreVerdict),
+        hello: Option<Hello>,
+    ) {
+        if asked != self.cx.identity.store {
+            return; // meant for an earlier disk, or for a copy of this node
+        }
+        if !self.members.is_bootstrapping() {
+            let relation = self.hello_received(peer, (hello, Some(verdict)));
+            return self.members.verdict_for_member(
+                peer,
+                (verdict, relation),
+                self.engine.membership(),
+                &mut self.cx,
+            );
+        }
+        if self.members.verdict_in_bootstrap(peer, (verdict, hello), self.engine.membership(), &mut self.cx) {
+            if let Some(origin) = hello.and_then(|hello| hello.origin) {
+                self.cx.origin.shared.get_or_init(|| origin);
+            }
+            self.become_member(Membership::default());
+        }
+    }
+}
+
+/// The message for an initial state that could not be written as a snapshot.
+pub(crate) fn unsaved(cause: &str) -> String {
+    format!("the state that the cluster is to begin with cannot be kept: {cause}")
+}

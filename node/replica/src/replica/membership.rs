@@ -1,0 +1,213 @@
+//! How the members change, agree and hand over leadership.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::mutation::mutated;
+use consensus_api::{
+    Engine, Error, Event, Generation, NodeId, PayloadSchema, PeerConnection, ProposalId, Time,
+};
+
+use crate::cluster_version::ClusterVersion;
+use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
+use crate::options::NodeConfig;
+use crate::origin::Origin;
+use crate::replica::Replica;
+use crate::replica::members::admin_requests::AdminRequests;
+use crate::replica::members::admin_requests::leader_side::too_long;
+use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, Verdict};
+use crate::replica::requests::proposals::Unawaited;
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// The version of the state machine that this node runs; 0 until it is set.
+    pub fn set_machine_version(&mut self, machine: u32) {
+        self.members.versions.own = ClusterVersion::with_machine(machine);
+    }
+
+    /// The form of this node's commands; unknown until it is set.
+    pub fn set_command_form(&mut self, form: PayloadSchema) {
+        self.members.versions.forms.set_own(Arc::new(form));
+    }
+
+    /// Uses the options and the form of commands that other groups of its host have, too.
+    pub fn share(&mut self, options: Arc<NodeConfig>, form: Arc<PayloadSchema>) {
+        self.cx.options = options;
+        self.members.versions.forms.set_own(form);
+    }
+
+    /// The address at which others find this node, as given at its start.
+    pub fn advertise(&mut self, address: Option<String>) {
+        self.members.peers.records.own = address;
+    }
+
+    /// The transport's connections to the other nodes have changed.
+    pub fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
+        self.members.peers.discovery.connections_changed(now, connections);
+    }
+
+    /// Finds out whether this node was removed. If so, no request waits for a leader.
+    #[cold]
+    pub(crate) fn check_removal(&mut self) {
+        if !E::CAPABILITIES.membership_change {
+            return;
+        }
+        let in_force = self.engine.membership();
+        if let Some(removed) = self.members.removal.check(in_force, &mut self.cx) {
+            self.requests.fail_queued(&Error::NoLeader { waited: Duration::ZERO, removed: Some(removed) });
+        }
+        self.members.ask_for_vote(in_force, &self.cx);
+    }
+
+    /// Asks the others for their versions, and has a later one agreed on if all run it.
+    #[cold]
+    pub(crate) fn exchange_versions(&mut self) {
+        let is_bootstrapping = self.members.is_bootstrapping();
+        let (in_force, versions) = (self.engine.membership(), &mut self.members.versions);
+        if !is_bootstrapping {
+            versions.greet_all(in_force, &mut self.cx);
+        }
+        if let Some(version) = versions.exchange(in_force, is_bootstrapping, &mut self.cx) {
+            let body = version.agreement(Origin::proposed_id(&self.cx.identity));
+            self.requests.proposals.push_unawaited(self.cx.now, Unawaited::Agreement, body);
+        }
+    }
+
+    /// Asks for the members' addresses if this node may lack some, and keeps those in the log up to date if it leads.
+    #[cold]
+    pub(crate) fn maintain_addresses(&mut self) {
+        if !E::CAPABILITIES.membership_change {
+            return;
+        }
+        let (in_force, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
+        let peers = &mut members.peers;
+        peers.discovery.discover(in_force, &members.versions, cx);
+        let has_news = std::mem::take(&mut peers.discovery.is_news);
+        peers.records.follow(cx.now, cx.leads().then_some(cx.standing.generation), has_news);
+        if peers.records.resumes_handing_over() {
+            members.admin.handing_over = false;
+            return self.hand_over(self.cx.now);
+        }
+        if let Some(membership) = members.addresses_to_record(in_force, cx) {
+            let proposal = cx.proposal(ADDRESSES);
+            self.step(Event::ChangeMembership { proposal, membership });
+        }
+    }
+
+    /// Tells the transport of changes among the members, and finds out whether they are steady.
+    #[cold]
+    pub(crate) fn review_members(&mut self) {
+        let in_force = self.engine.membership();
+        self.members.peers.update(self.cx.now, (in_force, self.log.commit), &mut self.cx.actions);
+        self.members.review(in_force, &self.cx);
+    }
+
+    /// Takes an admin request. `ticket` comes back in [`Action::AnswerAdmin`](crate::replica::Action::AnswerAdmin) with its outcome.
+    pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
+        self.cx.now = now;
+        self.members.admin.take(request.split_forced(), ticket, self.engine.membership(), &mut self.cx);
+    }
+
+    /// Like [`administer`](Self::administer), for an operator who knows better than this node which members will answer: a change that
+    /// leaves no majority of answering voters is not refused.
+    pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
+        self.cx.now = now;
+        self.members.admin.take((request, true), ticket, self.engine.membership(), &mut self.cx);
+    }
+
+    /// Continues the quorum checks, hands admin requests to the leader, and ends those whose timeout is over.
+    #[cold]
+    pub(crate) fn run_admin_requests(&mut self) {
+        for check in self.members.admin.checks.take_all() {
+            self.continue_admin_request(check);
+        }
+        let removed = self.removal().map(|removal| removal.at);
+        for sequence in self.members.admin.run(self.engine.membership(), removed, &mut self.cx) {
+            if let Some(request) = self.members.admin.hand_to_leader(sequence, &mut self.cx) {
+                self.carry_out_admin_request(self.cx.proposal(sequence), &request);
+            }
+        }
+    }
+
+    /// Another node hands an admin request to this one, which it takes for the leader of that generation.
+    pub(crate) fn take_admin_request(
+        &mut self,
+        generation: Generation,
+        id: ProposalId,
+        request: &AdminRequest,
+    ) {
+        let in_force = self.engine.membership();
+        if !AdminRequests::is_admin_request(id) || !self.members.is_new_request(id, in_force, &mut self.cx) {
+            return;
+        }
+        if self.cx.leads_in(generation) {
+            self.carry_out_admin_request(id, request);
+        } else if self.cx.has_led(generation) {
+            // As with a forwarded proposal: only one that this incarnation never took is reported as not taken.
+            self.members.end_request(id, AdminOutcome::NotTaken, in_force, &mut self.cx);
+        }
+    }
+
+    fn carry_out_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
+        let check = self.members.admin.checks.begin(id, request.clone(), &self.cx);
+        self.continue_admin_request(check);
+    }
+
+    /// Gives a request to the engine once its new quorum is confirmed. The request is applied to the current members at each call, because
+    /// they may change while it waits.
+    fn continue_admin_request(&mut self, check: QuorumCheck) {
+        let (id, in_force) = (check.id, self.engine.membership());
+        let outcome = match check.request.apply(in_force) {
+            _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => AdminOutcome::NotTaken,
+            Ok(Some(next)) => {
+                let next = self.members.peers.with_moves(next, in_force, &self.cx);
+                let verdict = match too_long(in_force, &next, &self.cx) {
+                    Some(reason) => Verdict::Failed(AdminOutcome::Refused(reason)),
+                    None if id.sequence & FORCED != 0 => Verdict::Confirmed,
+                    None => check.verdict(&self.engine, &next, &self.cx),
+                };
+                match verdict {
+                    Verdict::Confirmed => {
+                        return self.step(Event::ChangeMembership { proposal: id, membership: next });
+                    }
+                    Verdict::Pending => {
+                        if self.members.admin.checks.keep(check, (in_force, &next), &mut self.cx) {
+                            return;
+                        }
+                        AdminOutcome::NotTaken
+                    }
+                    Verdict::Failed(outcome) => outcome,
+                }
+            }
+            Ok(None) => {
+                let to = if let AdminRequest::Transfer { to } = check.request { to } else { None };
+                return self.transfer_leadership(id, to);
+            }
+            Err(reason) => AdminOutcome::Refused(reason),
+        };
+        self.members.end_request(id, outcome, in_force, &mut self.cx);
+    }
+
+    /// Called before this node stops: if it leads, it hands over leadership. [`is_quiet`](Self::is_quiet) reports whether that is still
+    /// under way, for one election timeout at most.
+    pub fn hand_over(&mut self, now: Time) {
+        self.cx.now = now;
+        let mut can = E::CAPABILITIES.leadership_transfer;
+        can &= !mutated("node/leaves-without-handing-over");
+        if can && self.cx.leads() {
+            self.members.admin.handing_over = true;
+            if !self.members.peers.records.delays_handing_over() {
+                self.hand_over_to(None);
+            }
+        }
+    }
+
+    /// Asks that member to lead, or the one that the engine chooses.
+    pub(crate) fn hand_over_to(&mut self, to: Option<NodeId>) {
+        self.transfer_leadership(self.cx.proposal(ADMIN), to);
+    }
+
+    fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {
+        self.members.admin.handing_over_until = self.cx.now + self.cx.options.election_timeout_max;
+        self.step(Event::TransferLeadership { proposal, to });
+    }
+}

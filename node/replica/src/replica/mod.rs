@@ -1,0 +1,299 @@
+//! [`Replica`]: an engine and everything that is the same for all engines, as one synchronous state machine.
+//!
+//! It owns the engine, the recent log, the waiting lists and the order in which things become durable. Inputs are method calls; the
+//! actions for the driver come out as [`Outputs`]. It has no clock, no I/O and no tasks, so a simulator runs the same code as the driver.
+
+pub(crate) mod apply;
+mod applying;
+mod arrivals;
+mod attach;
+pub(crate) mod compat;
+pub(crate) mod context;
+mod effects;
+pub(crate) mod joining;
+pub(crate) mod log;
+pub(crate) mod members;
+mod membership;
+pub(crate) mod notes;
+pub(crate) mod outputs;
+pub(crate) mod pause;
+pub(crate) mod per_incarnation;
+mod proposing;
+mod recovery;
+pub(crate) mod requests;
+pub(crate) mod rest;
+mod rollback;
+pub(crate) mod snapshot_transfer;
+mod timers;
+mod transferring;
+mod view;
+
+use bytes::Bytes;
+use consensus_api::mutation::mutated;
+use consensus_api::{
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time, WriteSeq,
+};
+
+pub use outputs::{
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Tickets,
+};
+pub use recovery::ReplicaSetup;
+
+use crate::message::digest;
+use crate::read_level::ReadLevel;
+use crate::replica::apply::Apply;
+use crate::replica::context::{Context, hand_on};
+use crate::replica::log::LogState;
+use crate::replica::members::steady::WatchedMembers;
+use crate::replica::requests::Requests;
+pub use crate::replica::requests::proposals::NODE_STOPPED;
+use crate::replica::requests::proposals::Unawaited;
+use crate::replica::requests::queue::QueuedCommand;
+use crate::replica::rest::Activity;
+use crate::replica::rollback::RollbackGuard;
+use crate::replica::snapshot_transfer::SnapshotTransfers;
+
+/// Buffers that are reused between steps.
+#[derive(Debug)]
+struct Buffers<M> {
+    entries: Vec<Entry>,
+    sent: Vec<Sent>,
+    own_entries: Vec<effects::OwnEntries<M>>,
+}
+
+impl<M> Default for Buffers<M> {
+    fn default() -> Self {
+        Self { entries: Vec::new(), sent: Vec::new(), own_entries: Vec::new() }
+    }
+}
+
+/// One member of a cluster, as a synchronous state machine. See the top of this file.
+///
+/// After any number of calls the driver calls [`advance`](Self::advance), then carries out the [`Outputs`]. Nothing leaves before that,
+/// so whatever queued in the meantime leaves together.
+#[derive(Debug)]
+pub struct Replica<E: Engine, P, R> {
+    cx: Context,
+    engine: E,
+    effects: Effects<E::Message>,
+    log: LogState<E::Message>,
+    apply: Apply,
+    requests: Requests<P, R>,
+    transfers: SnapshotTransfers,
+    members: WatchedMembers<E::Options>,
+    rollback: RollbackGuard,
+    defers_commit_notice: bool,
+    stopped: Option<String>,
+    buffers: Buffers<E::Message>,
+    out: Outputs<P, R>,
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Takes a command for proposing.
+    pub fn propose(&mut self, now: Time, command: Bytes, ticket: P) {
+        self.requests.proposals.push(now, QueuedCommand::Command(command), ticket);
+    }
+
+    /// Takes `count` commands, encoded as in an entry, to be proposed together.
+    pub fn propose_batch(&mut self, now: Time, count: u32, commands: Bytes, ticket: P) {
+        self.requests.proposals.push(now, QueuedCommand::Batch(count, commands), ticket);
+    }
+
+    /// Takes a request of a client's session for proposing.
+    pub fn propose_in_session(&mut self, now: Time, op: SessionOp, command: Bytes, ticket: P) {
+        self.requests.proposals.push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
+    }
+
+    /// Tells the other replicas, through the log, the digest of this replica's state after entry `index`.
+    pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
+        self.requests.proposals.push_unawaited(now, Unawaited::Digest, digest::encode(index, digest));
+    }
+
+    /// Takes a linearizable read.
+    pub fn read(&mut self, now: Time, ticket: R) {
+        self.read_at(now, ReadLevel::Linearizable, ticket);
+    }
+
+    /// Takes a read of this level.
+    pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
+        match level {
+            // It waits for nothing, so a group that rests goes on resting.
+            ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => self.out.reads.push(ticket),
+            _ => self.requests.reads.push(now, level, ticket, &mut self.out.reads),
+        }
+    }
+
+    /// The log reports all writes up to `seq` durable.
+    pub fn durable(&mut self, now: Time, seq: WriteSeq) {
+        self.cx.now = now;
+        self.log.writes.durable(seq);
+        self.log.disk_silent_since = now;
+        self.release_held();
+        self.transfers.durable(seq, self.log.commit, &mut self.cx);
+        self.step(Event::Durable(seq));
+    }
+
+    /// The driver reports how much room the log has. While it is not ample, whatever is not yet in the log ends as
+    /// [`Error::StorageFull`]: it did not take effect.
+    pub fn set_room(&mut self, room: DiskSpace) {
+        self.log.disk_space.set_room(room, &mut self.cx);
+    }
+
+    /// Does what other calls left to do: timers, queued proposals and reads, the next write, the next entries to apply. `wall` is this
+    /// node's wall clock, one of those that log time is derived from.
+    pub fn advance(&mut self, now: Time, wall: LogTime) {
+        if self.stopped.is_some() {
+            return;
+        }
+        (self.cx.now, self.cx.wall) = (now, wall);
+        debug_assert!(
+            !self.members.is_steady() || self.members.have_no_work(self.engine.membership(), &self.cx),
+            "members that count as steady are so"
+        );
+        self.tend_members(Self::continue_bootstrap);
+        if now >= self.tick_at() {
+            // The state machine may have restored a newer snapshot than the engine knows of.
+            let known = self.apply.queue.applied().min(self.cx.standing.commit);
+            self.step(Event::Applied(known));
+            self.step(Event::Tick);
+        }
+        self.requests.forwarding.pause.pass(now);
+        if self.cx.activity == Activity::Awake {
+            self.tend_members(Self::exchange_versions);
+        }
+        if !self.members.is_bootstrapping() {
+            self.advance_as_member(now);
+        }
+        self.tend_members(Self::run_admin_requests);
+        if self.requests.proposals.has_late(now) {
+            self.requests.proposals.expire(now);
+        }
+        if !self.requests.reads.have_no_work() {
+            self.end_reads();
+        }
+        if self.out.write.is_none() {
+            if !self.log.writes.is_writing() {
+                self.log.disk_silent_since = now;
+            }
+            if !self.log.writes.is_idle() {
+                self.out.write = self.log.writes.next_write();
+            }
+            self.release_held();
+        }
+        self.tend_members(Self::review_members);
+        self.log.shrink_cache(self.apply.queue.is_restoring());
+    }
+
+    /// The part of [`advance`](Self::advance) that needs a disk that can vote.
+    #[inline]
+    fn advance_as_member(&mut self, now: Time) {
+        if self.log.disk_space.is_full() {
+            self.offer_leadership();
+        }
+        self.tend_members(Self::check_removal);
+        if self.requests.proposals.has_late(now) {
+            self.requests.proposals.expire_unproposed(now);
+        }
+        if self.cx.activity == Activity::Awake {
+            self.tend_members(Self::maintain_addresses);
+            self.exchange_clocks();
+            if !self.members.is_steady() || !self.requests.proposals.is_idle() {
+                self.propose_queued();
+            }
+        }
+        if !self.requests.reads.have_no_work() {
+            self.begin_reads();
+        }
+        if !self.transfers.are_none() {
+            self.retry_transfers();
+        }
+        if self.apply.retention.kept_behind.is_some() {
+            self.trim_log(None);
+        }
+        self.apply.answer_snapshot_waiters(&mut self.cx);
+        self.apply_committed();
+        if !self.defers_commit_notice && self.has_news() {
+            self.step(Event::Lull);
+        }
+    }
+
+    /// Does this work for the members, unless they are steady, as they nearly always are.
+    #[inline]
+    fn tend_members(&mut self, work: fn(&mut Self)) {
+        if !self.members.is_steady() {
+            work(self);
+        }
+    }
+
+    /// Ends the reads that are late, and hands out those that the state machine can answer.
+    fn end_reads(&mut self) {
+        self.requests.reads.expire(self.cx.now);
+        let mut applied = self.apply.queue.applied();
+        if mutated("node/read-before-applied") {
+            applied = Index(u64::MAX);
+        }
+        self.requests.reads.ready(applied, &mut self.out.reads);
+    }
+
+    /// Whether [`advance`](Self::advance) leaves [news](Self::has_news) to the entries that may follow soon. Off at first.
+    pub const fn defer_commit_notice(&mut self, defers: bool) {
+        self.defers_commit_notice = defers;
+    }
+
+    /// The actions for the driver, which empties them.
+    #[inline]
+    pub fn outputs(&mut self) -> &mut Outputs<P, R> {
+        hand_on(&mut self.cx.frames, &mut self.out.frames);
+        self.rare_outputs()
+    }
+
+    /// Like [`outputs`](Self::outputs), for failures and actions.
+    pub fn rare_outputs(&mut self) -> &mut Outputs<P, R> {
+        hand_on(&mut self.cx.actions, &mut self.out.actions);
+        hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
+        hand_on(&mut self.requests.reads.failed, &mut self.out.failed_reads);
+        &mut self.out
+    }
+
+    /// Like [`outputs`](Self::outputs), for the next write and the work of the state machine, which need not be collected first.
+    pub const fn work(&mut self) -> &mut Outputs<P, R> {
+        &mut self.out
+    }
+
+    /// Like [`outputs`](Self::outputs), for the frames alone.
+    #[inline]
+    pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
+        debug_assert!(self.out.frames.is_empty(), "frames are taken from one place");
+        &mut self.cx.frames
+    }
+
+    /// Whether there are failures or actions.
+    #[inline]
+    pub fn has_rare_outputs(&self) -> bool {
+        let Self { cx, requests, out, .. } = self;
+        let uncollected = cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
+        uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
+    }
+
+    /// Stops: nothing more is accepted, written or sent. All waiting requests end with an error.
+    pub fn stop(&mut self, cause: String) {
+        if self.stopped.is_none() {
+            let error = Error::Stopped { cause: cause.as_str().into() };
+            self.requests.fail_queued(&error);
+            self.requests.proposals.fail_waiting();
+            self.members.admin.fail(&error, &mut self.cx);
+            self.apply.fail_snapshot_waiters(&error, &mut self.cx);
+            self.stopped = Some(cause);
+        }
+    }
+
+    /// Refuses all reads, and the commands not proposed yet, before an orderly stop. Proposals under way continue.
+    pub fn refuse_queued(&mut self, cause: &str) {
+        self.requests.fail_queued(&Error::Stopped { cause: cause.into() });
+    }
+
+    /// Logs a note for the operator, and keeps it for the node's status.
+    pub fn note(&mut self, note: String) {
+        self.cx.note(note);
+    }
+}

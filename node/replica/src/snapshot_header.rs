@@ -1,0 +1,77 @@
+//! [`SnapshotHeader`]: what a snapshot begins with, before the sessions of clients and the state machine's part.
+//!
+//! ```text
+//!  0  u64  form
+//!  8  u64  log time
+//! 16  u32  length, the version that the members have agreed on, and the origin of the cluster if it has one; only in form 3
+//! ```
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use consensus_api::{Failure, LogTime};
+
+use crate::cluster_version::ClusterVersion;
+use crate::origin::Origin;
+
+/// The log time of a snapshot's state, and the version that the members had agreed on.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotHeader {
+    pub time: LogTime,
+    pub version: ClusterVersion,
+    pub(crate) origin: Option<Origin>,
+    /// Sessions follow. They do in every snapshot that this version writes.
+    pub(crate) has_sessions: bool,
+}
+
+const WITH_AGREEMENT: u64 = 3;
+/// The members have agreed on nothing. Members of the first release read it.
+const WITH_SESSIONS: u64 = 2;
+const WITHOUT_SESSIONS: u64 = 1;
+
+impl SnapshotHeader {
+    pub(crate) const fn new(time: LogTime, version: ClusterVersion) -> Self {
+        Self { time, version, origin: None, has_sessions: true }
+    }
+
+    pub(crate) fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        let has_agreed = self.version != ClusterVersion::default();
+        let form = if has_agreed { WITH_AGREEMENT } else { WITH_SESSIONS };
+        out.write_all(&form.to_le_bytes())?;
+        out.write_all(&self.time.0.to_le_bytes())?;
+        if has_agreed {
+            let mut agreed = Vec::new();
+            self.version.encode(&mut agreed);
+            self.origin.iter().for_each(|origin| origin.encode(&mut agreed));
+            out.write_all(&(agreed.len() as u32).to_le_bytes())?;
+            out.write_all(&agreed)?;
+        }
+        Ok(())
+    }
+
+    pub fn read_from(from: &mut dyn Read) -> Result<Self, Failure> {
+        let (mut form, mut time) = ([0; 8], [0; 8]);
+        from.read_exact(&mut form)?;
+        from.read_exact(&mut time)?;
+        let ((version, origin), has_sessions) = match u64::from_le_bytes(form) {
+            WITH_AGREEMENT => (agreed(from)?, true),
+            WITH_SESSIONS => ((ClusterVersion::default(), None), true),
+            WITHOUT_SESSIONS => ((ClusterVersion::default(), None), false),
+            _ => return Err(Failure("the snapshot was written by a newer version".to_owned())),
+        };
+        Ok(Self { time: LogTime(u64::from_le_bytes(time)), version, origin, has_sessions })
+    }
+}
+
+/// Reads the agreed version and the origin. The bytes behind them are for members that run a later version, and only those write them.
+fn agreed(from: &mut dyn Read) -> Result<(ClusterVersion, Option<Origin>), Failure> {
+    let mut len = [0; 4];
+    from.read_exact(&mut len)?;
+    let (len, mut agreed) = (u32::from_le_bytes(len), Vec::new());
+    from.take(len.into()).read_to_end(&mut agreed)?;
+    let cut_short = |_| Failure("what the members agreed on is cut short in the snapshot".to_owned());
+    let agreed = &mut Bytes::from(agreed);
+    let version = ClusterVersion::decode(agreed).map_err(cut_short)?;
+    let has_origin = version.has_cluster_ids() && !agreed.is_empty();
+    Ok((version, has_origin.then(|| Origin::decode(agreed)).transpose().map_err(cut_short)?))
+}

@@ -1,0 +1,251 @@
+//! [`Status`]: the state of a node, for people and programs.
+
+use std::fmt;
+use std::sync::Arc;
+
+use consensus_api::{
+    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
+    PeerRefusalKind, Role, StoreId,
+};
+
+/// The state of a node a moment ago. See [`Node::status`](crate::Node::status).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Status {
+    /// The node.
+    pub node: NodeId,
+    /// The engine it runs.
+    pub engine: EngineName,
+    /// Its role.
+    pub role: Role,
+    /// The highest generation (term or ballot) that it knows of.
+    pub generation: Generation,
+    /// The leader, where known.
+    pub leader: Option<NodeId>,
+    /// The last entry of its log.
+    pub last: Index,
+    /// Everything up to here is committed.
+    pub commit: Index,
+    /// Everything up to here is applied to its state machine.
+    pub applied: Index,
+    /// The last entry covered by its newest snapshot.
+    pub snapshot: Index,
+    /// The members.
+    pub membership: Membership,
+    /// What a leader knows of the others. Empty on a follower.
+    pub peers: Vec<PeerProgress>,
+    /// The transport's connection to each peer, by id. Empty if the transport does not report them.
+    pub connections: Vec<PeerConnection>,
+    /// Disks that send as members for which other disks are recorded: wiped disks, or copies. Their messages are refused. This node's own
+    /// disk is among them if other members have reported that: then the node does not vote.
+    pub refused_stores: Vec<StoreRefusal>,
+    /// Set if this node was removed from the cluster, as far as it can know.
+    pub removed: Option<Removal>,
+    /// Warnings for the operator: repairs at start, peers that were refused. The newest come last; at most 32.
+    #[doc(alias("warnings", "alerts"))]
+    pub notes: Vec<String>,
+    /// Why the node has stopped, if it has.
+    pub stopped: Option<Arc<str>>,
+}
+
+/// The cause of an orderly stop.
+pub const SHUT_DOWN: &str = "it was shut down";
+/// The cause of a stop that left no time to report one.
+pub const RUNTIME_GONE: &str = "its runtime is gone";
+
+/// The beginning of the note that lasts from a failed snapshot until a snapshot succeeds.
+pub(crate) const SNAPSHOT_FAILED: &str =
+    "a snapshot could not be taken, so the log keeps growing until one succeeds: ";
+
+/// How a node learned that it is no longer a member.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Removal {
+    /// The entry that removed it; or, if another node reported it, the last committed one that this other node had reached.
+    pub at: Index,
+    /// The node that reported it. `None` if it was in this node's own log.
+    #[doc(alias = "reported by")]
+    pub told_by: Option<NodeId>,
+}
+
+impl fmt::Display for Removal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { at, told_by } = self;
+        match told_by {
+            None => write!(f, "this node was removed from the cluster by entry {at}")?,
+            Some(by) => write!(
+                f,
+                "this node was removed from the cluster: node {by}, which has come to entry {at}, does not know it"
+            )?,
+        }
+        f.write_str("; shut it down, or add it again on a member")
+    }
+}
+
+/// A disk that sends as a member for which another one is recorded.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct StoreRefusal {
+    /// The member.
+    pub node: NodeId,
+    /// The disk that is recorded for the member; zero if it is not a member.
+    pub known: StoreId,
+    /// The disk that sends in its name.
+    pub found: StoreId,
+}
+
+impl fmt::Display for StoreRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, known, found } = self;
+        if *known == StoreId::default() {
+            return write!(
+                f,
+                "node {node} is no member of the cluster, so messages from its disk (store {found}) are refused; add it as a learner (if it \
+                was to be an initial member, the others were started with another list of them)"
+            );
+        }
+        write!(
+            f,
+            "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), which was \
+            wiped or is a copy, so its messages are refused; bring the old disk back, or remove node {node} and add it again (in quarantine it \
+            comes back by itself)"
+        )
+    }
+}
+
+impl Status {
+    /// Why the node's last snapshot failed; `None` once a snapshot succeeds. Meanwhile the node does not compact its log.
+    pub fn snapshot_failure(&self) -> Option<&str> {
+        self.notes.iter().find_map(|note| note.strip_prefix(SNAPSHOT_FAILED))
+    }
+
+    /// Why this node has no leader, and the remedy: for callers that get [`Error::NoLeader`](consensus_api::Error::NoLeader) from it.
+    /// `None` while it has one, and on an engine without leaders while it reaches a majority.
+    pub fn why_no_leader(&self) -> Option<String> {
+        let has_none = self.leader.is_none() || self.role == Role::Peer;
+        if !has_none || self.stopped.is_some() {
+            return None;
+        }
+        if let Some(removal) = &self.removed {
+            return Some(removal.to_string());
+        }
+        if let Some(refusal) = self.refused_stores.iter().find(|refusal| refusal.node == self.node) {
+            return Some(refusal.to_string());
+        }
+        let (members, node) = (&self.membership, self.node);
+        if !members.contains(node) {
+            return Some(format!("node {node} waits to be added to a cluster; add it on a member of that"));
+        }
+        let away = self
+            .connections
+            .iter()
+            .filter(|peer| peer.reach != ConnectionState::Open && members.is_voter(peer.peer));
+        // The other members run, and take this process for a duplicate.
+        let mut refusals = away.clone().filter_map(|peer| peer.refusal.as_ref());
+        let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
+        let away: Vec<String> = away.map(describe).collect();
+        let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
+        if self.role == Role::Peer && is_bootstrapped && away.len() * 2 < members.voters().len() {
+            return None;
+        }
+        if let Some(refusal) = duplicate {
+            return Some(refusal.reason.to_string());
+        }
+        Some(match (is_bootstrapped, away.is_empty()) {
+            (false, false) => format!(
+                "the cluster is not bootstrapped yet: all initial members must run and connect once; start {}",
+                away.join(", ")
+            ),
+            (false, true) => "the cluster is not bootstrapped yet: its initial members are about to connect, or were started with \
+                              different lists of members"
+                .to_owned(),
+            (true, false) => format!(
+                "a majority of the voters must run and reach each other; start {}",
+                away.join(", ")
+            ),
+            (true, true) => "the voters are about to elect one".to_owned(),
+        })
+    }
+}
+
+/// A peer that is unreachable.
+fn describe(peer: &PeerConnection) -> String {
+    let PeerConnection { peer, address, refusal, .. } = peer;
+    let why = refusal.as_ref().map(|refusal| format!(" ({})", refusal.reason)).unwrap_or_default();
+    format!("node {peer} at {address}{why}")
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "node {} ({}) is {} in generation {}, commit {}, applied {}",
+            self.node,
+            self.engine,
+            self.role.as_str(),
+            self.generation,
+            self.commit,
+            self.applied
+        )
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    fn status(reach: ConnectionState) -> Status {
+        let connection = |peer, reach| PeerConnection {
+            peer: NodeId(peer),
+            address: format!("10.0.0.{peer}:7000").into(),
+            reach,
+            calls: false,
+            refusal: None,
+        };
+        Status {
+            node: NodeId(1),
+            engine: EngineName("raft"),
+            role: Role::Follower,
+            generation: Generation::ZERO,
+            leader: None,
+            last: Index::ZERO,
+            commit: Index::ZERO,
+            applied: Index::ZERO,
+            snapshot: Index::ZERO,
+            membership: Membership::of_voters([1, 2, 3].map(NodeId)).unwrap(),
+            peers: Vec::new(),
+            connections: vec![connection(2, ConnectionState::Open), connection(3, reach)],
+            refused_stores: Vec::new(),
+            removed: None,
+            notes: Vec::new(),
+            stopped: None,
+        }
+    }
+
+    #[test]
+    fn without_a_leader_the_node_names_the_members_to_start() {
+        let why = |status: &Status| status.why_no_leader().unwrap();
+        let new = status(ConnectionState::Closed);
+        assert!(
+            why(&new).contains("not bootstrapped yet")
+                && why(&new).ends_with("start node 3 at 10.0.0.3:7000")
+        );
+        assert!(why(&status(ConnectionState::Open)).contains("different lists"));
+        let bootstrapped = Status { last: Index(7), ..status(ConnectionState::Closed) };
+        assert!(
+            why(&bootstrapped).contains("a majority")
+                && why(&bootstrapped).ends_with("start node 3 at 10.0.0.3:7000")
+        );
+        let waits = Status { membership: Membership::default(), ..status(ConnectionState::Open) };
+        assert!(why(&waits).contains("add it on a member"));
+        let removed = Some(Removal { at: Index(9), told_by: None });
+        assert!(why(&Status { removed, ..bootstrapped.clone() }).contains("was removed"));
+        let wiped = StoreRefusal { node: new.node, known: StoreId(1), found: StoreId(2) };
+        assert!(
+            why(&Status { refused_stores: vec![wiped], ..status(ConnectionState::Open) })
+                .contains("known by another disk")
+        );
+        assert_eq!(Status { leader: Some(NodeId(2)), ..bootstrapped.clone() }.why_no_leader(), None);
+        // Without leaders each is its own.
+        let peer = |status| Status { leader: Some(NodeId(1)), role: Role::Peer, ..status };
+        assert!(why(&peer(new)).contains("not bootstrapped yet"));
+        assert_eq!(peer(bootstrapped).why_no_leader(), None, "two of three are a majority");
+    }
+}

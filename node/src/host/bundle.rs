@@ -1,0 +1,247 @@
+//! The byte form of a bundle: the frames of many groups, and the signals of their hosts, in one frame of the transport.
+//!
+//! So any transport carries groups, and a round of small messages costs one frame. The frames of group 0 travel as they are.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use consensus_api::{Frame, Generation, GroupId, Index, MessageError};
+
+use crate::host::link::{Listing, Pulse, Signal};
+
+/// The first byte of a bundle. No message of a node begins with it.
+pub(crate) const KIND: u8 = 19;
+/// The most that a bundle adds to a frame.
+pub(crate) const OVERHEAD_BYTES: usize = 14;
+/// No engine's heartbeat is longer.
+pub(crate) const HEARTBEAT_BYTES_MAX: usize = 255;
+
+const FRAME: u8 = 1;
+const LAST_FRAME: u8 = 2;
+const PULSE: u8 = 3;
+const REST: u8 = 4;
+const AWAKE: u8 = 5;
+const WAKE: u8 = 6;
+const ROLL_BEGINS: u8 = 7;
+const ROLL_ENDS: u8 = 8;
+
+/// One item of a bundle.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Item {
+    Frame(GroupId, Frame),
+    Signal(Signal),
+}
+
+pub(crate) fn is_bundle(frame: &Frame) -> bool {
+    frame.head.first() == Some(&KIND)
+}
+
+/// Appends a frame with a copy of its body.
+pub(crate) fn put_frame(group: GroupId, frame: &Frame, out: &mut BytesMut) {
+    put_head(FRAME, group, &frame.head, out);
+    out.put_u32_le(frame.body.len() as u32);
+    out.put_slice(&frame.body);
+}
+
+/// Appends a frame whose body will be that of the bundle. Nothing may follow.
+pub(crate) fn put_last_frame(group: GroupId, head: &[u8], out: &mut BytesMut) {
+    put_head(LAST_FRAME, group, head, out);
+}
+
+fn put_head(kind: u8, group: GroupId, head: &[u8], out: &mut BytesMut) {
+    put_group(kind, group, out);
+    out.put_u32_le(head.len() as u32);
+    out.put_slice(head);
+}
+
+fn put_group(kind: u8, group: GroupId, out: &mut BytesMut) {
+    out.put_u8(kind);
+    out.put_u32_le(group.0);
+}
+
+pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
+    match signal {
+        Signal::Pulse(Pulse { number, echo, digest, wants_roll }) => {
+            out.put_u8(PULSE);
+            [number, echo, digest].into_iter().for_each(|field| out.put_u64_le(*field));
+            out.put_u8(u8::from(*wants_roll));
+        }
+        Signal::Rest(group, Listing { generation, commit, program, heartbeat }) => {
+            put_group(REST, *group, out);
+            generation.encode(out);
+            out.put_u64_le(commit.0);
+            out.put_u32_le(*program);
+            out.put_u8(heartbeat.len() as u8);
+            out.put_slice(heartbeat);
+        }
+        Signal::Awake(group) => put_group(AWAKE, *group, out),
+        Signal::Wake(group) => put_group(WAKE, *group, out),
+        Signal::RollBegins => out.put_u8(ROLL_BEGINS),
+        Signal::RollEnds => out.put_u8(ROLL_ENDS),
+    }
+}
+
+/// The items of a bundle, in order. Nothing follows an error.
+pub(crate) struct Items(Frame);
+
+impl Items {
+    pub(crate) fn of(mut bundle: Frame) -> Self {
+        bundle.head.advance(bundle.head.len().min(1));
+        Self(bundle)
+    }
+
+    fn take(&mut self) -> Result<Item, MessageError> {
+        let from = &mut self.0.head;
+        let signal = match from.try_get_u8()? {
+            kind @ (FRAME | LAST_FRAME) => {
+                let (group, len) = (GroupId(from.try_get_u32_le()?), from.try_get_u32_le()?);
+                let head = take_bytes(from, len as usize)?;
+                let body = if kind == FRAME {
+                    let len = from.try_get_u32_le()?;
+                    // A replica may keep an entry for long, and counts only its bytes.
+                    Bytes::copy_from_slice(&take_bytes(from, len as usize)?)
+                } else {
+                    std::mem::take(&mut self.0.body)
+                };
+                return Ok(Item::Frame(group, Frame { head, body }));
+            }
+            PULSE => {
+                let (number, echo, digest) =
+                    (from.try_get_u64_le()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
+                Signal::Pulse(Pulse { number, echo, digest, wants_roll: from.try_get_u8()? != 0 })
+            }
+            REST => {
+                let (group, generation) = (GroupId(from.try_get_u32_le()?), Generation::decode(from)?);
+                let (commit, program, len) =
+                    (Index(from.try_get_u64_le()?), from.try_get_u32_le()?, from.try_get_u8()?);
+                let heartbeat = Bytes::copy_from_slice(&take_bytes(from, len.into())?);
+                Signal::Rest(group, Listing { generation, commit, program, heartbeat })
+            }
+            AWAKE => Signal::Awake(GroupId(from.try_get_u32_le()?)),
+            WAKE => Signal::Wake(GroupId(from.try_get_u32_le()?)),
+            ROLL_BEGINS => Signal::RollBegins,
+            ROLL_ENDS => Signal::RollEnds,
+            _ => return Err(MessageError("an item of its bundle is of an unknown kind")),
+        };
+        Ok(Item::Signal(signal))
+    }
+}
+
+impl Iterator for Items {
+    type Item = Result<Item, MessageError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        (!self.0.head.is_empty()).then(|| self.take().inspect_err(|_| self.0.head.clear()))
+    }
+}
+
+fn take_bytes(from: &mut Bytes, len: usize) -> Result<Bytes, MessageError> {
+    match len {
+        0 => Ok(Bytes::new()),
+        _ if len <= from.len() => Ok(from.split_to(len)),
+        _ => Err(MessageError("it is cut short")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::NodeId;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn item() -> impl Strategy<Value = Item> {
+        let (bytes, group) =
+            (|| vec(any::<u8>(), 0..40).prop_map(Bytes::from), || any::<u32>().prop_map(GroupId));
+        let listing = (any::<[u64; 3]>(), any::<u32>(), bytes()).prop_map(
+            |([round, node, commit], program, heartbeat)| Listing {
+                generation: Generation::new(round, NodeId(node)),
+                commit: Index(commit),
+                program,
+                heartbeat,
+            },
+        );
+        let pulse = any::<([u64; 3], bool)>().prop_map(|([number, echo, digest], wants_roll)| Pulse {
+            number,
+            echo,
+            digest,
+            wants_roll,
+        });
+        let signal = prop_oneof![
+            pulse.prop_map(Signal::Pulse),
+            (group(), listing).prop_map(|(group, listing)| Signal::Rest(group, listing)),
+            group().prop_map(Signal::Awake),
+            group().prop_map(Signal::Wake),
+            Just(Signal::RollBegins),
+            Just(Signal::RollEnds),
+        ];
+        let frame = (group(), bytes(), bytes())
+            .prop_map(|(group, head, body)| Item::Frame(group, Frame { head, body }));
+        prop_oneof![frame, signal.prop_map(Item::Signal)]
+    }
+
+    fn encoded(items: &[Item]) -> BytesMut {
+        let mut out = BytesMut::from(&[KIND][..]);
+        for item in items {
+            match item {
+                Item::Frame(group, frame) => put_frame(*group, frame, &mut out),
+                Item::Signal(signal) => put_signal(signal, &mut out),
+            }
+        }
+        out
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(36), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_bundle_reads_back_as_it_was_written(mut items in vec(item(), 0..8), body in vec(any::<u8>(), 0..9)) {
+            let (mut head, last) = (encoded(&items), Frame { head: "head".into(), body: body.into() });
+            put_last_frame(GroupId(7), &last.head, &mut head);
+            let bundle = Frame { head: head.freeze(), body: last.body.clone() };
+            items.push(Item::Frame(GroupId(7), last));
+            prop_assert_eq!(Items::of(bundle).collect::<Result<Vec<_>, _>>(), Ok(items));
+        }
+
+        #[test]
+        fn a_damaged_bundle_ends_with_its_first_error(items in vec(item(), 1..8), at: usize, byte: u8, kept: usize) {
+            let mut head = encoded(&items);
+            let len = head.len();
+            head[at % len] = byte;
+            head.truncate(kept % (2 * len));
+            let read: Vec<_> = Items::of(Frame { head: head.freeze(), body: Bytes::new() }).collect();
+            prop_assert!(read.len() <= len && read.iter().rev().skip(1).all(Result::is_ok));
+        }
+    }
+
+    #[test]
+    fn the_bytes_are_those_of_the_specification() {
+        let frame = Frame { head: "h".into(), body: "bb".into() };
+        let listing = Listing {
+            generation: Generation::new(2, NodeId(3)),
+            commit: Index(4),
+            program: 5,
+            heartbeat: "x".into(),
+        };
+        let pulse = Signal::Pulse(Pulse { number: 1, echo: 2, digest: 3, wants_roll: true });
+        let signals =
+            [pulse, Signal::Rest(GroupId(7), listing), Signal::Awake(GroupId(7)), Signal::Wake(GroupId(7))];
+        let signals = signals.into_iter().chain([Signal::RollBegins, Signal::RollEnds]).map(Item::Signal);
+        let items: Vec<_> = [Item::Frame(GroupId(7), frame.clone())].into_iter().chain(signals).collect();
+        let number = |number: u64| number.to_le_bytes();
+        let expected: [&[u8]; 11] = [
+            b"\x13\x01\x07\0\0\0\x01\0\0\0h\x02\0\0\0bb\x03",
+            &number(1),
+            &number(2),
+            &number(3),
+            b"\x01\x04\x07\0\0\0",
+            &number(2),
+            &number(3),
+            &number(4),
+            b"\x05\0\0\0\x01x",
+            b"\x05\x07\0\0\0\x06\x07\0\0\0",
+            b"\x07\x08",
+        ];
+        assert_eq!(encoded(&items), expected.concat());
+        assert_eq!(encoded(&items[..1]).len(), frame.len() + OVERHEAD_BYTES);
+    }
+}

@@ -1,0 +1,123 @@
+//! [`GroupBuilder`]: starts a replica of a group on a host.
+
+use std::any::Any;
+use std::fmt;
+
+use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
+
+use crate::handle::Node;
+use crate::host::Host;
+use crate::host::bundle::OVERHEAD_BYTES;
+use crate::host::hosting::Hosting;
+use crate::host::mailbox::Mailbox;
+use crate::host::post::Claim;
+use crate::lock::lock;
+use crate::start::builder::{Builder, check_members};
+use crate::start::choice::Choice;
+use replica::NodeConfig;
+
+impl<D, E> Host<D, E> {
+    /// Begins this host's replica of a group: the group's number, the ids of all its initial members (this host included), and its state
+    /// machine. The groups of a host may have different state machines.
+    ///
+    /// Start it like this at every start of the process. A new group begins once all its initial members have started it.
+    pub fn group<S: StateMachine>(
+        &self,
+        group: impl Into<GroupId>,
+        members: impl IntoIterator<Item = impl Into<NodeId>>,
+        machine: S,
+    ) -> GroupBuilder<S, D, E> {
+        let members = members.into_iter().map(Into::into).collect();
+        let config = self.shared.group_config.clone();
+        GroupBuilder {
+            host: self.clone(),
+            group: group.into(),
+            members,
+            machine,
+            config,
+            engine_options: None,
+            joins: false,
+        }
+    }
+}
+
+/// A replica that is yet to be started. See [`Host::group`].
+pub struct GroupBuilder<S, D, E> {
+    host: Host<D, E>,
+    group: GroupId,
+    members: Vec<NodeId>,
+    machine: S,
+    config: NodeConfig,
+    engine_options: Option<Box<dyn Any + Send>>,
+    joins: bool,
+}
+
+impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
+    /// Founds no group: the replica waits until a member adds it, as with [`Builder::join`].
+    #[must_use]
+    pub const fn join(mut self) -> Self {
+        self.joins = true;
+        self
+    }
+
+    /// Sets the options of this group, in place of the host's [`group_config`](crate::HostBuilder::group_config). Heartbeat and election
+    /// timeouts must be the same as there.
+    #[must_use]
+    pub fn config(mut self, config: NodeConfig) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Sets the options of the host's engine for this group.
+    #[must_use]
+    pub fn engine_options(mut self, options: E::Options) -> Self
+    where
+        E: Engine,
+    {
+        self.engine_options = Some(Box::new(options));
+        self
+    }
+
+    /// Starts the replica as a task of the host's runtime. Returns once its state machine is restored; a leader may still have to be elected.
+    /// It stops like any node: with [`Node::shutdown`], or when its last handle is dropped.
+    ///
+    /// # Errors
+    /// [`StartError`], with what to do about it.
+    pub fn start(self) -> Result<Node<S, D>, StartError>
+    where
+        E: Choice,
+    {
+        let Self { host, group, members, machine, config, engine_options, joins } = self;
+        let (shared, node) = (&host.shared, host.id());
+        let exchange = &shared.state.exchange;
+        if config.timing() != exchange.settings.timing {
+            let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
+            return Err(StartError::Options { field: "heartbeat", problem });
+        }
+        // Before there is a log.
+        config.check_with_transport(exchange.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+        if !joins {
+            check_members(node, &members)?;
+        }
+        let claim = Claim::new(exchange, group, Mailbox::of_a_replica())
+            .map_err(|problem| StartError::Group { group, problem })?;
+        let log = lock(&shared.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
+        let post = claim.0.clone();
+        let seed = shared.simulation.as_ref().map(|random| lock(random).roll());
+        let hosting = Hosting { claim, interned: shared.interned.clone(), simulation_seed: seed };
+        let builder = Builder::<S, D, D, _, _>::new(shared.cluster.to_string(), node, members, machine);
+        let builder =
+            builder.storage(log).transport(post).engine::<E>().config(config).hosted(hosting, engine_options);
+        let _within = shared.runtime.enter();
+        if joins { builder.join() } else { builder }.start().map_err(|error| error.in_group(group))
+    }
+}
+
+impl<S, D, E> fmt::Debug for GroupBuilder<S, D, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupBuilder")
+            .field("group", &self.group)
+            .field("members", &self.members)
+            .finish_non_exhaustive()
+    }
+}

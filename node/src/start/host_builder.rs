@@ -1,0 +1,220 @@
+//! [`HostBuilder`]: puts a host together and starts it.
+
+use std::marker::PhantomData;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::{fmt, thread};
+
+use consensus_api::{
+    Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId, Transport,
+};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use tracing::Instrument;
+
+use crate::handle::host_budget::HostBudget;
+use crate::host::bundle::OVERHEAD_BYTES;
+use crate::host::config::HostConfig;
+use crate::host::exchange::{Counts, Exchange, Peers, Settings};
+use crate::host::host_state::HostState;
+use crate::host::storage::{AnyStorage, Erased};
+use crate::host::task::Task;
+use crate::host::{Host, Shared};
+use crate::start::builder::{NoStorage, NoTransport, draw};
+use crate::start::choice::Choice;
+use crate::system_clock::SystemClock;
+use crate::worker::pool::{Pool, Pools};
+use replica::NodeConfig;
+
+/// Threads that write snapshots.
+const SNAPSHOT_THREADS: usize = 2;
+/// With fewer heartbeats in an election timeout, a single late pulse would wake all groups.
+const HEARTBEATS_MIN: u32 = 4;
+
+impl<D> Host<D, D> {
+    /// Begins a host: the cluster's name, and the id that this process has in all its groups. Storage and transport are still to be given.
+    pub fn builder(
+        cluster: impl Into<String>,
+        node: impl Into<NodeId>,
+    ) -> HostBuilder<D, D, NoStorage, NoTransport> {
+        let (config, group_config) = (HostConfig::default(), NodeConfig::default());
+        let given = Given {
+            cluster: cluster.into(),
+            node: node.into(),
+            clock: None,
+            config,
+            group_config,
+            simulation_seed: None,
+        };
+        HostBuilder { given, storage: NoStorage, transport: NoTransport, engines: PhantomData }
+    }
+}
+
+/// A host that is yet to be started. See [`Host::builder`].
+pub struct HostBuilder<D, E, G, T> {
+    given: Given,
+    storage: G,
+    transport: T,
+    engines: PhantomData<fn() -> (D, E)>,
+}
+
+struct Given {
+    cluster: String,
+    node: NodeId,
+    clock: Option<Arc<dyn Clock>>,
+    config: HostConfig,
+    group_config: NodeConfig,
+    simulation_seed: Option<u64>,
+}
+
+impl<D, E, G, T> HostBuilder<D, E, G, T> {
+    /// Keeps the logs of all groups in this storage.
+    #[must_use]
+    pub fn storage<G2>(self, storage: G2) -> HostBuilder<D, E, G2, T> {
+        HostBuilder { given: self.given, storage, transport: self.transport, engines: PhantomData }
+    }
+
+    /// Reaches the other hosts through this transport. Any will do: it does not see the groups.
+    #[must_use]
+    pub fn transport<T2>(self, transport: T2) -> HostBuilder<D, E, G, T2> {
+        HostBuilder { given: self.given, storage: self.storage, transport, engines: PhantomData }
+    }
+
+    /// Runs this engine in all groups, whatever the default is.
+    #[must_use]
+    pub fn engine<E2>(self) -> HostBuilder<D, E2, G, T> {
+        HostBuilder {
+            given: self.given,
+            storage: self.storage,
+            transport: self.transport,
+            engines: PhantomData,
+        }
+    }
+
+    /// Uses this clock instead of the system's.
+    #[must_use]
+    pub fn clock(mut self, clock: impl Clock) -> Self {
+        self.given.clock = Some(Arc::new(clock));
+        self
+    }
+
+    /// Sets the options of the host.
+    #[must_use]
+    pub const fn config(mut self, config: HostConfig) -> Self {
+        self.given.config = config;
+        self
+    }
+
+    /// Sets the options of every group that is given none of its own. Heartbeat and election timeouts hold for all groups.
+    #[must_use]
+    pub fn group_config(mut self, config: NodeConfig) -> Self {
+        self.given.group_config = config;
+        self
+    }
+
+    /// For a simulator: no thread is started, and all randomness follows from the seed, which must differ at each start.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn simulated(mut self, seed: u64) -> Self {
+        self.given.simulation_seed = Some(seed);
+        self
+    }
+
+    /// Starts the host as a task of the current tokio runtime. Returns once the storage is recovered. No group runs yet.
+    ///
+    /// # Errors
+    /// [`StartError`], with what to do about it.
+    pub fn start(self) -> Result<Host<D, E>, StartError>
+    where
+        E: Choice,
+        G: GroupStorage,
+        T: Transport,
+    {
+        let problem =
+            "is a choice that cannot tell its engine before a node starts; name one with `.engine::<E>()`";
+        let engine = E::name(self.storage.engine()?.as_deref())
+            .ok_or(StartError::Options { field: "engine", problem })?;
+        let shared =
+            start(self.given, engine, Box::new(Erased((self.storage, engine))), Box::new(self.transport))?;
+        Ok(Host { shared: Arc::new(shared), engines: PhantomData })
+    }
+}
+
+fn start(
+    given: Given,
+    engine: consensus_api::EngineName,
+    mut storage: AnyStorage,
+    mut transport: Box<dyn Transport>,
+) -> Result<Shared, StartError> {
+    let Given { cluster, node, clock, config, group_config, simulation_seed } = given;
+    let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
+    let (options, frame_bytes_max) = (&group_config, transport.frame_bytes_max());
+    config.check()?;
+    options.check_with_transport(frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+    let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
+    let mut random = Prng(simulation_seed.map_or_else(draw, Ok)?);
+    let mut identity = Identity {
+        cluster,
+        node,
+        engine,
+        store: StoreId::default(),
+        incarnation: Incarnation(random.roll()),
+    };
+    let span = tracing::info_span!(parent: None, "host", id = node.0, cluster = %identity.cluster);
+    let _within = span.enter();
+    let recovered = storage.attach(&identity)?;
+    identity.store = recovered.store;
+    transport.attach(&identity)?;
+
+    let timing = options.timing();
+    let rests = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
+    let rest_after = rests.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
+    let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
+    let is_substitute = recovered.is_substitute;
+    let settings = Settings {
+        node,
+        timing,
+        rest_after,
+        frame_bytes_max,
+        cache_bytes_max,
+        apply_bytes_max,
+        is_substitute,
+    };
+    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let pool =
+        |name, threads| Pool::new(name, if simulation_seed.is_some() { 0 } else { threads }, runtime.clone());
+    let machines = pool("quorate-apply", if config.threads == 0 { cores } else { config.threads });
+    let exchange = Arc::new(Exchange {
+        settings,
+        clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
+        pools: Arc::new(Pools { machines, snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS) }),
+        budget: Arc::new(HostBudget::new(config.request_bytes_max)),
+        counts: Counts::default(),
+        stopped: OnceLock::new(),
+        departures: Notify::new(),
+        mailboxes: Mutex::default(),
+        peers: Mutex::new(Peers::new(settings, Prng(random.roll()))),
+        transport: Mutex::new(Some(transport)),
+    });
+    let state = Arc::new(HostState::new(exchange, storage));
+    recovered.notes.iter().for_each(|note| state.note(note));
+    let (running, ended) = watch::channel(());
+    runtime.spawn(Task::new(state.clone(), running).run().instrument(span.clone()));
+    let simulation = simulation_seed.map(|_| Mutex::new(random));
+    Ok(Shared {
+        cluster: identity.cluster,
+        state,
+        group_config,
+        simulation,
+        interned: Arc::default(),
+        runtime,
+        ended,
+    })
+}
+
+impl<D, E, G, T> fmt::Debug for HostBuilder<D, E, G, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Given { cluster, node, .. } = &self.given;
+        f.debug_struct("HostBuilder").field("cluster", cluster).field("node", node).finish_non_exhaustive()
+    }
+}

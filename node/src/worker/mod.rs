@@ -1,0 +1,302 @@
+//! [`Worker`]: runs the applier, wherever its [`port`](crate::worker::port) places it.
+
+mod answers;
+pub(crate) mod block_on;
+pub(crate) mod fallback_runtime;
+pub(crate) mod placement;
+pub(crate) mod pool;
+pub(crate) mod port;
+
+use std::sync::Arc;
+use std::{mem, thread};
+
+use consensus_api::{
+    Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
+};
+use futures::channel::mpsc::UnboundedSender;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tracing::Span;
+
+use crate::handle::share::Share;
+use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::worker::answers::Answers;
+use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
+use crate::worker::fallback_runtime::FallbackRuntime;
+use crate::worker::placement::Placement;
+use crate::worker::pool::Pool;
+use replica::ApplyWork;
+use replica::ClusterVersion;
+use replica::caught;
+use replica::{Applier, PointInTime, catch_panic};
+
+/// A piece of work that changes the state.
+pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
+
+/// What a worker is given.
+pub(crate) enum Work<S: StateMachine> {
+    Apply(Vec<ApplyWorkOf<S>>),
+    /// Reads of the state as it is.
+    Read(Vec<ReadTicket<S>>),
+}
+
+/// What the worker reports.
+#[derive(Debug)]
+pub(crate) enum Feedback {
+    Applied(Index),
+    /// A digest of the state after that entry, for the other replicas.
+    Digest(Index, u64),
+    /// The version that the members have agreed on, according to a snapshot.
+    Version(ClusterVersion),
+    /// The log time that a snapshot has reached.
+    LogTime(LogTime),
+    SnapshotTaken(Result<SnapshotMark, String>),
+    Failed(Failure),
+}
+
+/// An applier with what it needs to take and restore snapshots.
+pub(crate) struct Worker<S: StateMachine> {
+    applier: Applier<S>,
+    snapshots: Arc<dyn SnapshotStorage>,
+    /// For reports from other threads than the node's own.
+    pub(crate) feedback: UnboundedSender<Feedback>,
+    /// The snapshot storage may need the runtime.
+    pub(crate) runtime: Handle,
+    /// Closed once the node is gone: then its snapshot is not finished.
+    owner: Owner,
+    /// Closed once the snapshot under way is written.
+    writing: Option<oneshot::Receiver<()>>,
+    /// The version that was reported last.
+    version: ClusterVersion,
+    /// Whether snapshots are read back as they are written.
+    proofreads: bool,
+    /// Where it runs.
+    pub(crate) placement: Placement,
+    /// The threads that write snapshots, if they are shared.
+    writers: Option<Arc<Pool>>,
+    failed: bool,
+}
+
+/// The parts of a [`Worker`] that the builder provides.
+pub(crate) struct WorkerSetup<S> {
+    pub(crate) applier: Applier<S>,
+    pub(crate) snapshots: Arc<dyn SnapshotStorage>,
+    pub(crate) runtime: Handle,
+    pub(crate) placement: Placement,
+    pub(crate) proofreads: bool,
+}
+
+impl<S: StateMachine> Worker<S> {
+    /// Returns a worker, and the sender that its owner holds for as long as it needs the worker.
+    pub(crate) fn new(
+        setup: WorkerSetup<S>,
+        feedback: UnboundedSender<Feedback>,
+        writers: Option<Arc<Pool>>,
+    ) -> (Self, watch::Sender<()>) {
+        let WorkerSetup { applier, snapshots, runtime, placement, proofreads } = setup;
+        let (hold, owner) = watch::channel(());
+        let (version, writing, failed) = (applier.cluster_version(), None, false);
+        let worker = Self {
+            applier,
+            snapshots,
+            feedback,
+            runtime,
+            owner,
+            writing,
+            version,
+            proofreads,
+            placement,
+            writers,
+            failed,
+        };
+        (worker, hold)
+    }
+
+    /// Runs `batch` on the node's task, and reports its duration to the [`Placement`].
+    pub(crate) fn timed(&mut self, batch: impl FnOnce(&mut Self)) {
+        let started = self.placement.start_batch();
+        batch(self);
+        self.placement.end_batch(started);
+    }
+
+    /// Does the given work, and adds its feedback.
+    pub(crate) fn carry_out(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) {
+        match work {
+            Work::Apply(works) => self.apply_all(works.into_iter(), feedback),
+            Work::Read(reads) => self.read_all(reads.into_iter()),
+        }
+    }
+
+    /// Does this work in order, and adds its feedback. After a failure nothing more is done: the node is about to stop.
+    pub(crate) fn apply_all(
+        &mut self,
+        mut works: impl Iterator<Item = ApplyWorkOf<S>>,
+        feedback: &mut Vec<Feedback>,
+    ) {
+        if self.failed {
+            return;
+        }
+        let applied = works.try_for_each(|work| self.apply(work));
+        self.placement.check_may_block(self.applier.machine());
+        match applied {
+            Ok(()) => {
+                let digest = self.applier.take_digest();
+                feedback.extend(digest.map(|(index, digest)| Feedback::Digest(index, digest)));
+                let version = self.applier.cluster_version();
+                if version != mem::replace(&mut self.version, version) {
+                    feedback.push(Feedback::Version(version));
+                }
+                // Last, because the replica may count as idle after this report.
+                feedback.push(self.progress());
+            }
+            Err(failure) => {
+                self.failed = true;
+                feedback.push(Feedback::Failed(failure));
+            }
+        }
+    }
+
+    /// How far it has applied the log.
+    pub(crate) const fn progress(&self) -> Feedback {
+        Feedback::Applied(self.applier.applied())
+    }
+
+    /// Runs reads on the current state; none after a failure.
+    pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket<S>>) {
+        if self.failed {
+            return;
+        }
+        reads.for_each(|read| read.finish(Ok(self.applier.machine())));
+        self.placement.check_may_block(self.applier.machine());
+    }
+
+    fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
+        match work {
+            ApplyWork::Entry { entry, mut tickets } => {
+                // Before the client is answered, because it may send its next request at once.
+                drop(Share::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.share)));
+                if entry.index <= self.applier.applied() {
+                    // A newer snapshot than the requested one was restored, and includes it.
+                    return Ok(());
+                }
+                if tickets.as_mut_slice().is_empty() {
+                    return self.applier.apply(&entry, drop);
+                }
+                let mut answers = Answers::new(entry.index, tickets);
+                self.applier.apply(&entry, |reply| answers.give(reply))
+            }
+            ApplyWork::Bootstrapped(members) => {
+                self.applier.bootstrapped(members);
+                Ok(())
+            }
+            ApplyWork::Restore(mark) => {
+                restore(&mut self.applier, &*self.snapshots, &mark, &FallbackRuntime::not_needed())?;
+                self.report(Feedback::LogTime(self.applier.log_time()));
+                Ok(())
+            }
+            ApplyWork::Snapshot => {
+                self.take_snapshot();
+                Ok(())
+            }
+        }
+    }
+
+    /// Takes a snapshot here, and writes it on another thread.
+    fn take_snapshot(&mut self) {
+        let point = match self.applier.snapshot() {
+            Ok(point) if self.proofreads => point.proofread_any_size(),
+            Ok(point) => point,
+            Err(failure) => return self.report(Feedback::SnapshotTaken(Err(failure.0))),
+        };
+        let (snapshots, feedback) = (self.snapshots.clone(), self.feedback.clone());
+        let (runtime, owner) = (self.runtime.clone(), self.owner.clone());
+        let (ends, writing) = oneshot::channel::<()>();
+        let span = Span::current();
+        let write = move || {
+            let _of_the_node = span.entered();
+            let _within = runtime.enter();
+            let taken = match write_out(point, &*snapshots, owner) {
+                Ok(mark) => Feedback::SnapshotTaken(Ok(mark)),
+                // The log keeps growing, and there will be another attempt.
+                Err(Unwritten::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
+                Err(Unwritten::Panicked(failure)) => Feedback::Failed(failure),
+            };
+            drop(snapshots);
+            // The node may have stopped meanwhile.
+            let _ = feedback.unbounded_send(taken);
+            drop(ends);
+        };
+        if let Some(writers) = &self.writers {
+            self.writing = Some(writing);
+            return writers.run(write);
+        }
+        match thread::Builder::new().name("quorate-snapshot".to_owned()).spawn(write) {
+            Ok(_) => self.writing = Some(writing),
+            Err(error) => self.report(Feedback::SnapshotTaken(Err(error.to_string()))),
+        }
+    }
+
+    /// Waits for a snapshot that is being written: it must not appear in the folder after another node has opened that.
+    pub(crate) async fn written(&mut self) {
+        if let Some(writing) = self.writing.take() {
+            let _ = writing.await;
+        }
+    }
+
+    pub(crate) fn report(&self, feedback: Feedback) {
+        // The node may have stopped meanwhile.
+        let _ = self.feedback.unbounded_send(feedback);
+    }
+}
+
+/// Restores the newest snapshot, which must not be older than `mark`. Blocks.
+pub(crate) fn restore<S: StateMachine>(
+    applier: &mut Applier<S>,
+    snapshots: &dyn SnapshotStorage,
+    mark: &SnapshotMark,
+    fallback: &FallbackRuntime,
+) -> Result<(), Failure> {
+    let newest = fallback.wait(|| snapshots.latest())?.map_err(|error| Failure(error.to_string()))?;
+    let newest = newest.filter(|newest| newest.mark().index >= mark.index);
+    let newest = newest.ok_or_else(|| Failure(format!("the snapshot of entry {} is gone", mark.index)))?;
+    applier.restore(newest.mark().clone(), &mut ReadSnapshot::new(&*newest, fallback))
+}
+
+/// Why a snapshot was not written.
+pub(crate) enum Unwritten {
+    /// The state machine or the storage reported an error.
+    Refused(String),
+    /// The storage panicked.
+    Panicked(Failure),
+}
+
+impl From<Unwritten> for Failure {
+    fn from(unwritten: Unwritten) -> Self {
+        match unwritten {
+            Unwritten::Refused(cause) => Self(cause),
+            Unwritten::Panicked(failure) => failure,
+        }
+    }
+}
+
+/// Writes a snapshot, as long as its owner exists. Blocks.
+pub(crate) fn write_out<T: Snapshot>(
+    point: PointInTime<T>,
+    snapshots: &dyn SnapshotStorage,
+    mut owner: Owner,
+) -> Result<SnapshotMark, Unwritten> {
+    let mark = point.mark.clone();
+    let panicked =
+        |message: &str| Unwritten::Panicked(Failure(format!("its snapshot storage panicked: {message}")));
+    let refused = |error: StorageError| Unwritten::Refused(error.to_string());
+    let begun = caught(|| wait_for(&mut owner, snapshots.begin(&mark)));
+    let mut writer =
+        WriteSnapshot::new(begun.map_err(|message| panicked(&message))?.map_err(refused)?, owner);
+    let written = catch_panic(|| Ok(point.write_to(&mut writer)?));
+    if let Some(message) = writer.panicked() {
+        return Err(panicked(message));
+    }
+    written.map_err(|failure| Unwritten::Refused(failure.0))?;
+    caught(|| writer.finish()).map_err(|message| panicked(&message))?.map_err(refused)?;
+    Ok(mark)
+}
