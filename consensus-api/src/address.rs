@@ -1,4 +1,4 @@
-//! [`Address`]: a host and a port, as operators write them.
+//! [`Address`]: parsing and display of `host:port`.
 
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::fmt;
@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// The longest host name in DNS.
+/// The maximum length of a DNS host name, in bytes.
 const HOST_BYTES_MAX: usize = 253;
-/// The expected form, for error messages.
+/// The description of the expected format, for error messages.
 const FORM: &str = "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
 
 /// The address of a listener: a host and a port. The host is a name or an IP address; parsing resolves nothing.
@@ -17,9 +17,9 @@ const FORM: &str = "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1
 /// use quorate_consensus_api::{Address, AddressError};
 /// let address: Address = "node-1.example:7000".parse()?;
 /// assert_eq!((address.host(), address.port()), ("node-1.example", 7000));
-/// // Surrounding scheme, slash and spaces do not count.
+/// // A `tcp://` prefix, a trailing slash and surrounding spaces are ignored.
 /// assert_eq!("tcp://node-1.example:7000/ ".parse(), Ok(address));
-/// // An invalid address is refused with the right form.
+/// // The error for an invalid address shows the expected format.
 /// let refused = "node-1.example".parse::<Address>().unwrap_err();
 /// assert!(refused.to_string().contains("it has no port; write node-1.example:PORT"));
 /// # Ok::<(), AddressError>(())
@@ -30,7 +30,7 @@ pub struct Address {
     port: u16,
 }
 
-/// Why a text is no [`Address`], and the right form.
+/// The error for a string that is not a valid [`Address`]. The message names the problem and the expected format.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{text:?} is no address: {problem}")]
 pub struct AddressError {
@@ -39,26 +39,26 @@ pub struct AddressError {
 }
 
 impl Address {
-    /// The host: a name, an IPv4 address, or an IPv6 address without brackets, with its interface if it needs one.
+    /// Returns the host: a name, an IPv4 address, or an IPv6 address without brackets. A link-local address includes its interface.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port. 0 lets the system choose a port to listen on; it cannot be dialled.
+    /// Returns the port. Port 0 lets the operating system choose a port to listen on, and cannot be dialled.
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// The host, if it is an IP address.
+    /// Returns the host, if it is an IP address.
     pub fn ip(&self) -> Option<IpAddr> {
         let ip = self.host.split_once('%').map_or(&*self.host, |(ip, _)| ip);
         ip.parse().ok()
     }
 
-    /// Parses an address to dial, so port 0 is refused.
+    /// Parses an address to connect to. Unlike [`FromStr`], this function rejects port 0.
     ///
     /// # Errors
-    /// [`AddressError`], which names the right form.
+    /// Returns an [`AddressError`] if `text` is not a valid address or has port 0.
     pub fn to_dial(text: &str) -> Result<Self, AddressError> {
         let address: Self = text.parse()?;
         if address.port == 0 {
@@ -106,7 +106,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// The host and the port, or the problem and the remedy.
+/// Splits `text` into host and port. The error names the problem and the remedy.
 fn parse(text: &str) -> Result<(String, u16), String> {
     let bare = without_scheme(text)?;
     let bare = bare.strip_suffix('/').unwrap_or(bare);
@@ -154,7 +154,7 @@ fn parse(text: &str) -> Result<(String, u16), String> {
     Ok((host.to_owned(), port_of(host, port)?))
 }
 
-/// Drops `tcp://`, which changes nothing.
+/// Strips an optional `tcp://` prefix, and rejects any other scheme.
 fn without_scheme(text: &str) -> Result<&str, String> {
     match text.split_once("://") {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("tcp") => Ok(rest),
@@ -165,7 +165,7 @@ fn without_scheme(text: &str) -> Result<&str, String> {
     }
 }
 
-/// Names from a hosts file may contain more than letters, digits, hyphens and dots: underscores, and other alphabets.
+/// Returns whether `c` may occur in an address. Names from a hosts file may contain underscores and non-ASCII letters.
 fn is_allowed(c: char) -> bool {
     c.is_alphanumeric() || !c.is_ascii() && !c.is_whitespace() && !c.is_control() || "-._:[]%".contains(c)
 }
@@ -183,7 +183,7 @@ fn bracketed(inner: &str) -> Result<(String, u16), String> {
     Ok((ipv6(host).ok_or_else(wrong)?, port))
 }
 
-/// The canonical form of an IPv6 address. A link-local one names its interface, by number or by name.
+/// Returns the canonical text of an IPv6 address. A link-local address includes its interface, by number or by name.
 fn ipv6(text: &str) -> Option<String> {
     let (ip, interface) = text.split_once('%').unwrap_or((text, "0"));
     let ip: Ipv6Addr = ip.parse().ok()?;

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use serde::ser::{self, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The digest of a value. The order of a map's entries and of a `HashSet`'s items has no effect. Every other difference has.
+/// Returns the digest of `value`. The order of a map's entries and of a `HashSet`'s items is ignored; any other difference changes it.
 pub(crate) fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
     let mut hasher = Hasher::default();
     hasher.value(value)?;
@@ -26,7 +26,7 @@ impl ser::Error for Unserializable {
 
 type Hashed = Result<(), Unserializable>;
 
-/// Separates the parts of a value, so that different values give different input to the hash function.
+/// A separator between the parts of a value, so that different values give different input to the hash function.
 #[derive(Clone, Copy)]
 enum Tag {
     None,
@@ -40,7 +40,7 @@ enum Tag {
 #[derive(Default)]
 struct Hasher {
     sha: Sha256,
-    /// The value that is being serialized is a hash set.
+    /// Whether the value being serialized is a hash set.
     is_hash_set: bool,
 }
 
@@ -69,18 +69,18 @@ impl Hasher {
     }
 }
 
-/// Serde presents a set as a sequence, so only the name of its type shows that the order is arbitrary.
+/// Returns whether `T` is a hash set. Serde presents a set as a sequence, so only the type name shows that the order is arbitrary.
 fn is_hash_set<T: ?Sized>() -> bool {
     type_name::<T>().split_once('<').is_some_and(|(outer, _)| outer.ends_with("HashSet"))
 }
 
-/// The items, fields or entries of a compound value.
+/// The serializer for the items, fields or entries of a compound value.
 struct Parts<'a> {
     whole: &'a mut Hasher,
     unordered: Option<Box<Unordered>>,
 }
 
-/// The sum of the digests of all parts, which needs constant memory and is equal for every order.
+/// The sum of the digests of all parts, which needs constant memory and is equal forevery order.
 #[derive(Default)]
 struct Unordered {
     sum: [u128; 2],
@@ -206,7 +206,7 @@ impl<'a> ser::Serializer for &'a mut Hasher {
         Ok(self.parts(is_ordered))
     }
 
-    /// A set behind a pointer such as `Arc` is recognized only here.
+    /// Hashes a sequence. A hash set behind a pointer such as `Arc` can be recognized only in this method.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hashed {
         let mut parts = self.parts(!is_hash_set::<I>());
         items.into_iter().try_for_each(|item| parts.part(&item))?;

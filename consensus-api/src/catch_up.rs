@@ -1,37 +1,37 @@
-//! [`CatchUp`]: future voters that catch up as learners first, so that they do not delay commits (Ongaro's thesis, section 4.2.1).
+//! [`CatchUp`]: new voters first catch up as learners, so that they do not delay commits (Ongaro's thesis, section 4.2.1).
 //!
-//! Each engine has its own steps for a change of membership, and its own measure of progress. These rules are common to all: new voters
-//! catch up first, when they have caught up, and when the change is given up.
+//! Each engine has its own steps for a membership change, and its own measure of progress. This module has the shared rules: when a new
+//! voter has caught up, and when the change is aborted.
 
 use std::time::Duration;
 
 use crate::{Index, Membership, MembershipError, NodeId, Time, Timing, UnhashedTime};
 
-/// The members that a change of membership turns into voters.
+/// The catch-up progress of the members that a membership change promotes to voters (Ongaro's thesis, section 4.2.1).
 #[derive(Clone, Hash, Debug)]
 pub struct CatchUp {
     all: Vec<FutureVoter>,
-    /// The ones that are members only because of this change.
+    /// The future voters that were not members before this change.
     added: Vec<NodeId>,
     began: UnhashedTime,
 }
 
-/// A future voter. It catches up in rounds. Each round transfers what the log held when the round began, so it is shorter than the one
-/// before. Once a round takes less than an election timeout, the member has caught up.
+/// The progress of a future voter, which catches up in rounds. Each round replicates the entries that the log held when the round began,
+/// so each round is shorter than the previous round. The member has caught up once a round takes less than an election timeout.
 #[derive(Clone, Hash, Debug)]
 struct FutureVoter {
     id: NodeId,
-    /// The last entry of this round.
+    /// The last index of the current round.
     goal: Index,
     began: UnhashedTime,
     caught_up: bool,
 }
 
 impl CatchUp {
-    /// The change is given up when a future voter is silent for this many of the longest election timeouts.
+    /// The number of maximum election timeouts without a response from a future voter after which the change is aborted.
     pub const SILENT_TIMEOUTS_MAX: u32 = 5;
 
-    /// The voters of `target` that are none in `current`. The first round begins now, and ends at entry `goal`.
+    /// Starts tracking the voters of `target` that are not voters in `current`. The first round begins at `now` and ends at index `goal`.
     pub fn of(target: &Membership, current: &Membership, now: Time, goal: Index) -> Self {
         let ids = target.voters().iter().copied().filter(|voter| !current.is_voter(*voter));
         let voter = |id| FutureVoter { id, goal, began: UnhashedTime(now), caught_up: false };
@@ -40,11 +40,11 @@ impl CatchUp {
         Self { all, added, began: UnhashedTime(now) }
     }
 
-    /// The membership in which they catch up: `current`, with the missing ones added as learners. `None` if none is missing. Their
-    /// addresses and stores come from `target`.
+    /// Returns the membership for the catch-up phase: `current`, plus the future voters that are not yet members, as learners. Their
+    /// addresses and stores come from `target`. Returns `None` if all future voters are already members.
     ///
     /// # Errors
-    /// [`MembershipError`] when there are too many members.
+    /// Returns a [`MembershipError`] if the result would have too many members.
     pub fn admitted(
         &self,
         target: &Membership,
@@ -58,25 +58,26 @@ impl CatchUp {
         Ok(Some(grown.with_member_info_of(target).with_member_info_of(current)))
     }
 
-    /// The membership after the change was given up: `current` without the learners added for it. `None` if none were added.
+    /// Returns the membership that rolls back an aborted change: `current` without the added learners. Returns `None` if none were added.
     pub fn dismissed(&self, current: &Membership) -> Option<Membership> {
         let learners = current.learners().iter().filter(|learner| !self.added.contains(learner));
         let former = Membership::new(current.voters().iter().copied(), [], learners.copied()).ok()?;
         Some(former.with_member_info_of(current)).filter(|_| !self.added.is_empty())
     }
 
-    /// Whether all of them may vote now.
+    /// Returns whether all future voters have caught up.
     pub fn have_caught_up(&self) -> bool {
         self.all.iter().all(|voter| voter.caught_up)
     }
 
-    /// Updates their state, and returns a member that takes longer than `patience` or is silent for too long, if there is one. `progress`
-    /// gives each member's last matching entry and the time of its last message. New rounds end at `goal`.
+    /// Updates the progress of the future voters. Returns a member that has exceeded `timeout` or has stopped responding, if any.
     ///
-    /// A member that has caught up waits for the others. If it falls silent meanwhile it must catch up again: as a silent voter it would
-    /// count in every quorum.
+    /// `progress` returns a member's match index and the time of its last message. New rounds end at index `goal`.
     ///
-    /// If the leader's disk is recorded in `current`, a member without a recorded disk has not caught up.
+    /// A member that has caught up waits for the other future voters. If the member stops responding meanwhile, it must catch up again,
+    /// because an unresponsive voter would count against every quorum.
+    ///
+    /// If `current` records the leader's store, a member without a recorded store has not caught up.
     pub fn find_late(
         &mut self,
         (now, goal): (Time, Index),
@@ -123,13 +124,13 @@ mod tests {
         Membership::new(ids(voters), [], ids(learners)).expect("a few members")
     }
 
-    /// Node 4 is to become a voter, and must catch up to entry 100.
+    /// Returns a catch-up in which learner 4 must reach index 100, and the current membership.
     fn one() -> (CatchUp, Membership) {
         let current = members(&[1, 2, 3], &[4]);
         (CatchUp::of(&members(&[1, 2, 3, 4], &[]), &current, BEGIN, Index(100)), current)
     }
 
-    /// Checks `after` milliseconds, when node 4 has `reached` this entry and been silent for so long. The log ends at 200.
+    /// Calls `find_late` at `after` ms, when node 4 has `reached` that index and last responded `silent` ms ago. The log ends at 200.
     fn late(
         catch_up: &mut CatchUp,
         current: &Membership,

@@ -1,21 +1,21 @@
-//! [`DurableState`]: how far the disk of a member has come.
+//! [`DurableState`]: a lower bound on what a member has persisted, used to detect a rolled-back disk.
 
 use crate::{Generation, Index};
 
-/// How far the disk of a member has come: first by its vote or promise, then by its log.
+/// The progress of a member's persistent state, ordered by generation and then by log index.
 ///
-/// A message can assert a state ([`Message::asserts`](crate::Message::asserts)). A member that starts with a lower state
-/// ([`Engine::recovered_state`](crate::Engine::recovered_state)) than it has asserted before runs on a disk that was rolled back.
+/// A message can assert such a state ([`Message::asserts`](crate::Message::asserts)). If a member starts with a lower state
+/// ([`Engine::recovered_state`](crate::Engine::recovered_state)) than it has asserted before, its disk was rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct DurableState {
     /// The term or the promised ballot.
     pub generation: Generation,
-    /// An entry that the log reaches.
+    /// An index that the log has reached.
     pub index: Index,
 }
 
 impl DurableState {
-    /// A state from its two parts.
+    /// Creates a state from a generation and an index.
     pub const fn new(generation: Generation, index: Index) -> Self {
         Self { generation, index }
     }

@@ -1,28 +1,29 @@
-//! [`ElectionTimers`]: when a member starts an election. Timeouts are random, so that candidates do not collide for ever.
+//! [`ElectionTimers`]: decides when a member campaigns. Timeouts are randomized to avoid repeated split votes.
 
 use std::time::Duration;
 
 use crate::{Membership, NodeId, Prng, Time, Timing};
 
-/// The timers of a member whose engine has a leader. No part of an engine's fingerprint: two states that differ only
-/// here are the same state of the protocol.
+/// The election and contact timers of a member, for engines that have a leader.
+///
+/// Engines exclude the timers from their [`Hash`] fingerprint: states that differ only in their timers are the same protocol state.
 #[derive(Clone, Debug)]
 pub struct ElectionTimers {
     /// The configured timeouts.
     pub timing: Timing,
-    /// The time of this step. Never goes back.
+    /// The time of the current step. Never decreases.
     pub now: Time,
-    /// When a member without a leader starts an election.
+    /// The election deadline: the time at which a member without a leader campaigns.
     pub election: Time,
-    /// When a member that has just started asks for votes, without waiting for that.
+    /// The time at which a newly started member campaigns early, before the election deadline.
     early: Option<Time>,
-    /// When the leader's last message came to this follower.
+    /// The time at which this follower last received a message from the leader.
     pub contact: Time,
-    /// When this leader was elected.
+    /// The time at which this member was elected leader.
     pub leads_since: Time,
-    /// When this member started.
+    /// The time at which this member started.
     started: Time,
-    /// Until then a member that has just started gives no vote: a leader's lease may depend on its answers from before.
+    /// The earliest time at which a restarted member grants votes. A leader's lease may depend on responses from before the restart.
     pub votes_from: Time,
     /// The election timeout last drawn.
     timeout: Duration,
@@ -30,7 +31,7 @@ pub struct ElectionTimers {
 }
 
 impl ElectionTimers {
-    /// The timers of a member that starts now, and waits for a leader. `seed` is as in [`Setup`](crate::Setup).
+    /// Creates the timers of a member that starts at `now` and waits for a leader. `seed` is [`Setup::seed`](crate::Setup::seed).
     pub fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
         let (timeout, random) = (timing.election_timeout_max, Prng::of(seed, node));
         let (election, contact, leads_since, votes_from) = (now, now, now, now);
@@ -50,8 +51,11 @@ impl ElectionTimers {
         timers
     }
 
-    /// This member continues from its disk. With leases, a leader's may depend on what this member answered before it stopped, so it gives no
-    /// vote at first (section 6.4.1). The only voter has no leader to wait for, unless a removed one may still have a lease.
+    /// Adjusts the timers of a member that restarts from its disk.
+    ///
+    /// With leases, the member grants no vote for the minimum election timeout, because a leader's lease may depend on the member's responses
+    /// from before the restart (Ongaro's thesis, section 6.4.1). A sole voter campaigns as soon as it may vote: it waits only for the lease
+    /// that a removed leader may still hold.
     pub fn resume(&mut self, has_leases: bool, is_only_voter: bool) {
         if has_leases {
             self.votes_from = self.now + self.timing.election_timeout_min;
@@ -61,9 +65,10 @@ impl ElectionTimers {
         }
     }
 
-    /// This member can reach others, and has not followed a leader since it started. So there may be none, after a start of the whole
-    /// cluster, and it asks for votes soon: [early](Self::take_early). `place` is its place among the voters: they ask one after the other,
-    /// so that they do not split the votes.
+    /// Schedules an [early election](Self::take_early), unless a leader has contacted this member since it started.
+    ///
+    /// Call this method when the member can reach its peers. After a start of the whole cluster there is no leader, so waiting for a full
+    /// timeout is useless. `position` is the member's position among the voters, which campaign in that order to avoid split votes.
     pub fn hasten(&mut self, place: usize) {
         let heartbeat = self.timing.heartbeat;
         let turn = (heartbeat / 2).saturating_mul(u32::try_from(place).unwrap_or(u32::MAX));
@@ -73,7 +78,7 @@ impl ElectionTimers {
         }
     }
 
-    /// Takes back [`hasten`](Self::hasten); and if this member `is_first`, hastens it as the first of the voters.
+    /// Cancels a scheduled early election. If `is_first`, schedules a new early election in the first voter's position.
     pub fn hasten_only_first(&mut self, now: Time, is_first: bool) {
         (self.now, self.early) = (self.now.max(now), None);
         if is_first {
@@ -81,35 +86,36 @@ impl ElectionTimers {
         }
     }
 
-    /// When this member asks for votes next.
+    /// Returns the time at which this member campaigns next.
     pub fn election_due(&self) -> Time {
         self.early.map_or(self.election, |early| early.min(self.election))
     }
 
-    /// An election is due. Returns whether it is an early one. It begins with a pre-vote that **all** other voters must grant: a leader that
-    /// is alive, and has not reached this member yet, does not. The usual timeout continues.
+    /// Clears the scheduled early election, and returns whether the election that is due now is an early election.
+    ///
+    /// An early election begins with a pre-vote that **all** other voters must grant, so a live leader that has not reached this member yet
+    /// prevents the election. The regular election timeout keeps running.
     pub fn take_early(&mut self) -> bool {
         self.early.take().is_some() && self.now < self.election
     }
 
-    /// Draws a random timeout for the next election (Ongaro's thesis, section 3.4). With equal timeouts, candidates
-    /// could split the votes for ever.
+    /// Restarts the election timer with a new random timeout. Equal timeouts could split the votes forever (Ongaro's thesis, section 3.4).
     pub fn draw_election(&mut self) {
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
         self.timeout = self.random.between(min, max);
         (self.election, self.early) = (self.now + self.timeout, None);
     }
 
-    /// A message of the leader came: the same timeout begins anew.
+    /// Records a message from the leader, and restarts the election timer with the same timeout.
     pub fn hear_leader(&mut self) {
         (self.contact, self.early) = (self.now, None);
         self.election = self.now + self.timeout;
     }
 
-    /// The host of `leader` vouched for it at that time, in place of a heartbeat to `node`.
+    /// Records that the host of `leader` sent a host heartbeat at time `at`, which replaces a heartbeat to the quiescent follower `node`.
     ///
-    /// If that host dies, thousands of groups lose their leader at the same moment, and with random timeouts some would split their votes.
-    /// So each of the other voters gets a part of the range to itself, in an order that differs from group to group.
+    /// If that host fails, thousands of groups lose their leader at once, and with random timeouts some groups would split their votes.
+    /// Therefore each other voter gets its own slice of the timeout range, in an order that differs from group to group.
     pub fn hear_pulse(&mut self, at: Time, (node, leader): (NodeId, NodeId), members: &Membership) {
         if at <= self.contact {
             return;
@@ -126,13 +132,14 @@ impl ElectionTimers {
             + self.timeout.saturating_sub(min) / (2 * count);
     }
 
-    /// Whether `since` lies at least the shortest election timeout back.
+    /// Returns whether at least the minimum election timeout has elapsed since `since`.
     pub fn is_long_ago(&self, since: Time) -> bool {
         self.now.since(since) >= self.timing.election_timeout_min
     }
 
-    /// Whether a member whose last answer came at `contact` counts as reachable for this leader. Answers from before
-    /// its election do not count.
+    /// Returns whether this leader considers a member reachable whose last response arrived at `contact`.
+    ///
+    /// Returns `Some(false)` after the minimum election timeout. Until then, returns `None` if the response predates this leader's election.
     pub fn hears(&self, contact: Time) -> Option<bool> {
         if self.is_long_ago(contact) {
             return Some(false);
@@ -140,8 +147,8 @@ impl ElectionTimers {
         (contact > self.leads_since).then_some(true)
     }
 
-    /// As [`hears`](Self::hears), for a member whose host may have pulsed since its last answer, until `contact`. A host outlives its
-    /// replicas, so pulses alone leave the question open.
+    /// Like [`is_reachable`](Self::is_reachable), for a replica that last responded at `responded` and whose last response or host heartbeat
+    /// arrived at `contact`. A host outlives its replicas, so host heartbeats alone yield `None`.
     pub fn hears_replica(&self, answered: Time, contact: Time) -> Option<bool> {
         self.hears(answered).filter(|hears| *hears || self.is_long_ago(contact))
     }
@@ -150,8 +157,10 @@ impl ElectionTimers {
 const MILLION: u32 = 1_000_000;
 
 impl Timing {
-    /// How long a leader's lease holds by its own clock, if the others elect no other leader for the shortest election
-    /// timeout by theirs, and clocks drift apart by at most so many parts in a million. `None` without leases.
+    /// Returns the duration of a leader's lease, measured on the leader's clock, or `None` if `drift_ppm_max` is `None` (leases are off).
+    ///
+    /// The duration assumes that followers elect no other leader for the minimum election timeout, and that clocks drift apart by at most
+    /// `drift_ppm_max` parts per million.
     pub fn lease(&self, drift_ppm_max: Option<u32>) -> Option<Duration> {
         drift_ppm_max.map(|drift| self.election_timeout_min / MILLION * (MILLION - drift))
     }

@@ -1,4 +1,4 @@
-//! [`Engine`]: a consensus protocol as a pure state machine.
+//! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure and describe an engine.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -12,85 +12,92 @@ use crate::{
     StartError, Time,
 };
 
-/// A consensus protocol: events in, effects out, nothing else.
+/// A consensus protocol as a pure state machine, which consumes [`Event`]s and produces [`Effects`].
 ///
-/// What an engine promises:
-/// 1. **Durable before speech.** A message that asserts durability (a vote, a promise, an append acknowledgement, the node's own vote in
-///    a quorum) is sent [`AfterDurable`](crate::After::Durable) the write it rests on. A leader's replication does not wait for its own
-///    disk.
-/// 2. **Pure.** The same state, event and seed give the same effects, byte for byte. No clock, no I/O, no threads, no randomness of its
-///    own, no hash order. [`Hash`] is a fingerprint of the protocol state without time and randomness.
-/// 3. **Safe on a bad network.** Messages may be lost, delayed, duplicated and reordered. An engine may need FIFO links for speed, never
-///    for correctness.
-/// 4. **Every request is answered.** A proposal is accepted or refused in the same step. A proposal accepted under a generation is
-///    committed later, or [`Effects::abort_below`] says that it never will be, or [`Effects::forget_below`] says that its outcome is
-///    unknown. An engine without leaders accepts under generation zero and finishes each entry itself: it is committed, or covered by a
-///    snapshot that the node installs. A read is answered or refused.
-/// 5. **Complete.** Membership change, snapshots, read index and leadership transfer are part of the trait. An engine declares in
-///    [`CAPABILITIES`](Self::CAPABILITIES) what it lacks, and refuses it with [`Refusal::Unsupported`].
-/// 6. **Checked.** The protocol's invariants are asserts, one sentence each, in [`check`](Self::check), [`check_step`](Self::check_step)
-///    and [`check_cluster`](Self::check_cluster). Each returns how many it evaluated.
+/// The node calls [`recover`](Self::recover) once, then [`step`](Self::step) for each event, and executes the effects.
 ///
-/// An engine holds the shape of the log, not its payloads. To send entries it names a range
-/// ([`Outgoing::entries`](crate::Outgoing::entries)). [`Event::Sent`] tells it how much of the range went out.
+/// An engine holds a [summary](LogSummary) of the log, but no payloads. To replicate entries, the engine names an index range
+/// ([`Outgoing::entries`](crate::Outgoing::entries)), and the node reports with [`Event::Sent`] how much of the range was sent.
+///
+/// # Contract
+///
+/// 1. **Persist before sending.** A message that asserts durable state (a vote, a promise, an append acknowledgement, the node's own vote
+///    in a quorum) is sent with [`After::Durable`](crate::After::Durable) of the write that it depends on. A leader replicates entries
+///    without waiting for its own disk.
+/// 2. **Pure.** The same state, event and seed give the same effects, byte for byte. An engine uses no clock, I/O, threads,
+///    unseeded randomness or hash order. [`Hash`] is a fingerprint of the protocol state that excludes time and randomness.
+/// 3. **Safe on a bad network.** Messages may be lost, delayed, duplicated and reordered. An engine may rely on FIFO links for
+///    performance, but never for correctness.
+/// 4. **Every request is answered.** A proposal is accepted or rejected in the same step. An accepted proposal is later committed, or
+///    aborted by [`Effects::abort_below`], or declared to have an unknown outcome by [`Effects::forget_below`]. A leaderless engine
+///    accepts proposals under generation 0 and completes each entry itself: the entry is committed, or covered by a snapshot that the node
+///    installs. A read gets a read index or is rejected.
+/// 5. **Complete.** Membership changes, snapshots, read index and leadership transfer are part of the trait. An engine declares its
+///    features in [`CAPABILITIES`](Self::CAPABILITIES), and rejects other requests with [`Refusal::Unsupported`].
+/// 6. **Checked.** [`check`](Self::check), [`check_step`](Self::check_step) and [`check_cluster`](Self::check_cluster) assert the
+///    protocol's invariants, each with a one-sentence message.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consensus engine",
     note = "enable a feature that brings one (`raft`, `multi-paxos` or `paxos`), or name one with `.engine::<E>()`"
 )]
 pub trait Engine: Clone + Hash + Debug + Send + 'static {
-    /// Written into log headers and handshakes.
+    /// The engine's name, which is written into log headers and handshakes.
     const NAME: EngineName;
-    /// What this engine can do.
+    /// The optional features that this engine supports.
     const CAPABILITIES: Capabilities;
-    /// The messages between members.
+    /// The type of the messages between members.
     type Message: Message;
-    /// Options of this engine alone.
+    /// The engine-specific configuration.
     type Options: Clone + Debug + Default + Send + 'static;
 
-    /// Makes an engine from what its storage holds.
+    /// Creates an engine from the summary of its recovered log.
     ///
     /// # Errors
-    /// [`StartError`] when options or log do not fit.
+    /// Returns a [`StartError`] if the options are invalid or the engine cannot use the log.
     fn recover(setup: Setup<Self::Options>, outline: &LogSummary) -> Result<Self, StartError>;
 
-    /// Handles one event and appends the results to `effects`. `now` never goes back.
+    /// Handles an event and appends the results to `effects`. `now` never decreases from call to call.
     fn step(&mut self, now: Time, event: Event<'_, Self::Message>, effects: &mut Effects<Self::Message>);
 
-    /// When the engine next wants [`Event::Tick`]; [`Time::MAX`] for never.
+    /// Returns the time at which the engine needs the next [`Event::Tick`], or [`Time::MAX`] if it needs no tick.
     fn deadline(&self) -> Time;
 
-    /// Whether a message that waited for its write may still be sent. `false` when a later write has replaced the state that it asserts.
+    /// Returns whether a message that was held back until its write became durable may still be sent. Must return `false` if a later write
+    /// has replaced the state that the message asserts.
     fn still_true(&self, message: &Self::Message) -> bool;
 
-    /// Whether the engine would accept a proposal now, rather than refuse it because another is under way. Until it would, the node
-    /// gathers commands and proposes them together. An engine in which every member proposes for itself has one entry under way per
-    /// member: otherwise a later one could be chosen before an earlier one.
+    /// Returns whether the engine can accept another proposal now. While this method returns `false`, the node batches commands.
+    ///
+    /// A leaderless engine allows 1 entry in flight per member, because a later entry could otherwise be chosen before an earlier entry.
+    /// The default returns `true`.
     fn takes_proposals(&self) -> bool {
         true
     }
 
-    /// Whether the engine has news, such as a higher commit index, that the next entries would carry for free. The node first yields to
-    /// the clients it has just answered, because they often propose again at once. Then it sends [`Event::Lull`], after which the engine
-    /// has no news. Cheap.
+    /// Returns whether the engine has an unsent update, such as a higher commit index, that the next entries could piggyback. Must be cheap.
+    ///
+    /// If so, the node first yields to the clients that it has just responded to, because they often propose again at once. The node then
+    /// flushes the update with [`Event::Lull`], after which this method must return `false`.
     #[doc(alias = "commit index")]
     fn has_news(&self) -> bool {
         false
     }
 
-    /// The engine's role, generation and indices. Cheap.
+    /// Returns the engine's status: role, generation, leader and indices. Must be cheap.
     fn standing(&self) -> EngineStatus;
 
-    /// The state of the disk, asked once after [`recover`](Self::recover). It is never below a state that an earlier incarnation has
-    /// [asserted](Message::asserts), nor below the generation of that state with a committed entry that was durable. `None` by default: then
-    /// the node detects no disk that was rolled back.
+    /// Returns the recovered durable state, by which the node detects a rolled-back disk. Called once, after [`recover`](Self::recover).
+    ///
+    /// The result must not be below a state that an earlier incarnation has [asserted](Message::asserts), nor below that state's generation
+    /// paired with the index of a committed entry that was durable. The default returns `None`, which disables the detection.
     fn recovered_state(&self) -> Option<DurableState> {
         None
     }
 
-    /// The membership in force; during a change, including the outgoing voters.
+    /// Returns the active membership. During a change, the membership includes the outgoing voters.
     fn membership(&self) -> &Membership;
 
-    /// Appends to `out` what a leader knows of each other member. A follower appends nothing.
+    /// Appends the replication progress of each other member to `out`. Only a leader appends anything.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
     #[doc(hidden)]
@@ -103,79 +110,86 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         crate::quorum::majority(self.membership().voters().len())
     }
 
-    /// Whether `member` has answered this leader within the shortest election timeout. `None` if this node does not lead, or has not led
-    /// or been awake for that long. The node refuses a change of members that would leave too few reachable ones. A voter is reachable if
-    /// this is `Some(true)`, which is the default, and the voter responds to a probe of the node.
+    /// Returns whether `member` is reachable: whether it has responded to this leader within the minimum election timeout. Returns `None`
+    /// if this node is not the leader, or was elected or left quiescence more recently than that timeout.
+    ///
+    /// The node rejects a membership change that would leave too few reachable voters. A voter counts as reachable if this method returns
+    /// `Some(true)`, which is the default, and the voter responds to the node's own probe.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let _ = member;
         Some(true)
     }
 
-    /// Whether heartbeats would change nothing now: this member leads or follows, all it holds is committed, and nothing is under way. A
-    /// leader also needs every member that answers to be up to date. Then a host may withhold [`Event::Tick`], and call
-    /// [`hear_pulse`](Self::hear_pulse) instead. By default an engine never rests.
+    /// Returns whether this replica may quiesce, because heartbeats would change nothing.
+    ///
+    /// That is the case if the replica is a leader or follows a leader, its whole log is committed, and no request is in progress. A leader
+    /// also requires every responsive member to be up to date. A host may withhold [`Event::Tick`] from a quiescent replica, and call
+    /// [`hear_pulse`](Self::hear_pulse) instead. The default returns `false`.
     #[doc(alias("quiesce", "hibernate"))]
     fn may_rest(&self) -> bool {
         false
     }
 
-    /// The heartbeat that this leader would send to `member` now. The member may get it at any later time, and its answer is dropped.
+    /// Returns the heartbeat that this leader would send to `member` now. The heartbeat may be delivered at any later time, and the
+    /// response is dropped.
     fn heartbeat(&self, member: NodeId) -> Option<Self::Message> {
         let _ = member;
         None
     }
 
-    /// The host of `member` was alive at that time, which is not later than the next step. A follower counts that as contact with its leader,
-    /// if `member` is that; a leader as contact for its quorum. It may only delay elections and stepping down: no lease may rest on it.
+    /// Records a host heartbeat: the host of `member` was alive at time `at`, which is not later than the next step.
+    ///
+    /// A follower counts the host heartbeat as leader contact if `member` is its leader. A leader counts it for check-quorum. A host
+    /// heartbeat may only delay elections and stepping down; a lease must never depend on it.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         let _ = (member, at);
     }
 
-    /// After a start, whether this member is the `first` to ask for votes, which it then does in a moment; the others wait for a whole
-    /// timeout. A host decides that, so that its groups have different leaders.
+    /// Decides whether this member campaigns early after its start. If `is_first`, the member campaigns almost immediately; otherwise it
+    /// waits for a full election timeout. A host uses this method to spread the leaders of its groups.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let _ = (now, is_first);
     }
 
-    /// Panics unless this state is sound by itself.
+    /// Asserts the invariants of a single state, and returns the number of invariants checked.
     fn check(&self) -> u64;
 
-    /// Panics unless `after` may follow `before` in one step.
+    /// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
     fn check_step(before: &Self, after: &Self) -> u64;
 
-    /// Panics unless these states of one cluster's members may exist at the same time.
+    /// Asserts the invariants between simultaneous states of a cluster's members, and returns the number of invariants checked.
     fn check_cluster(members: &[&Self]) -> u64;
 }
 
-/// What an engine needs besides its log.
+/// The parameters of [`Engine::recover`], other than the log. `O` is the engine-specific configuration.
 #[derive(Clone, Debug)]
 pub struct Setup<O> {
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The initial members: used while the log holds no membership.
+    /// The initial members, which apply while the log holds no membership.
     #[doc(alias = "initial members")]
     pub founders: Membership,
-    /// The time of the start.
+    /// The current time.
     pub now: Time,
-    /// The seed of all randomness. It must differ between nodes.
+    /// The seed of all of the engine's randomness. Must differ between nodes.
     pub seed: u64,
-    /// Heartbeats and election timeouts.
+    /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// How many entries may be under way to a peer.
+    /// The limits on the entries in flight to each peer.
     pub flow: FlowLimits,
-    /// The engine's own options.
+    /// The engine-specific configuration.
     pub options: O,
 }
 
-/// The timeouts that all engines share. `heartbeat` < `election_timeout_min` <= `election_timeout_max`.
+/// The heartbeat interval and election timeouts, for all engines. `heartbeat` < `election_timeout_min` <= `election_timeout_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
-    /// How often a leader sends heartbeats. 100 ms by default.
+    /// The interval between a leader's heartbeats. 100 ms by default.
     pub heartbeat: Duration,
-    /// The shortest time without a leader after which a follower becomes a candidate. 1 s by default; at least twice the heartbeat, and
-    /// well above a round trip plus a slow sync.
+    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be at least twice `heartbeat`, and should be
+    /// well above a round trip plus a slow fsync.
     pub election_timeout_min: Duration,
-    /// The longest such time; each timeout is drawn between the two. 2 s by default.
+    /// The maximum time without leader contact before a follower campaigns. 2 s by default. Each timeout is drawn at random from the range.
     pub election_timeout_max: Duration,
 }
 
@@ -193,7 +207,7 @@ impl Timing {
     /// Checks the relations between the fields.
     ///
     /// # Errors
-    /// [`StartError::Options`] names the field and the remedy.
+    /// Returns [`StartError::Options`] with the invalid field and the remedy.
     pub fn check(&self) -> Result<(), StartError> {
         let wrong = |field, problem| Err(StartError::Options { field, problem });
         if self.heartbeat.is_zero() {
@@ -212,15 +226,16 @@ impl Timing {
     }
 }
 
-/// How much a leader may have under way to one peer before it waits for an acknowledgement. Few large frames are faster than many small
-/// ones: while the window is full, entries gather, and the next frame takes them all.
+/// The flow control limits: the data that a leader may have in flight to a peer before it waits for an acknowledgement.
+///
+/// A few large frames give more throughput than many small frames. While the window is full, entries accumulate for the next frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FlowLimits {
-    /// Frames with entries that the peer has not acknowledged. 4 by default.
+    /// The maximum number of unacknowledged frames with entries. 4 by default.
     pub inflight_frames_max: usize,
-    /// Bytes of entries that the peer has not acknowledged. 8 MiB by default.
+    /// The maximum size of unacknowledged entries, in bytes. 8 MiB by default.
     pub inflight_bytes_max: usize,
-    /// Bytes of entries in one frame; a single larger entry is sent alone. 1 MiB by default.
+    /// The maximum size of the entries in a frame, in bytes. A larger entry is sent in a frame of its own. 1 MiB by default.
     pub frame_bytes_max: usize,
 }
 
@@ -230,37 +245,37 @@ impl Default for FlowLimits {
     }
 }
 
-/// What an engine supports. It refuses the rest with [`Refusal::Unsupported`].
+/// The optional features of an engine. An engine rejects requests for other features with [`Refusal::Unsupported`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_excessive_bools)] // a list of yes and no is what it is
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub struct Capabilities {
-    /// One member leads, and receives all proposals and reads. Without this, every member proposes for itself.
+    /// Whether a leader receives all proposals and reads. In a leaderless engine, every member proposes for itself.
     pub leader: bool,
-    /// Leadership can be transferred.
+    /// Whether leadership can be transferred.
     pub leadership_transfer: bool,
-    /// The membership can change while running.
+    /// Whether the membership can change at run time.
     pub membership_change: bool,
-    /// A log may have holes.
+    /// Whether the log may have holes: missing entries below its last index.
     pub holes: bool,
 }
 
 /// A member's role in the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Role {
-    /// Decides the order of entries.
+    /// The member that decides the order of entries.
     Leader,
-    /// Follows a leader, or waits for an election.
+    /// A voter that follows a leader, or waits for an election.
     Follower,
-    /// Asks for votes, to become the leader.
+    /// A member that requests votes to become the leader.
     Candidate,
-    /// Receives the log but does not vote.
+    /// A member that receives the log but does not vote.
     Learner,
-    /// Proposes for itself, like every voter of an engine without leaders.
+    /// A voter in a leaderless engine, which proposes for itself.
     Peer,
 }
 
 impl Role {
-    /// The role as a lower-case word.
+    /// Returns the role as a lower-case word.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -272,51 +287,51 @@ impl Role {
     }
 }
 
-/// An engine's state in brief.
+/// A summary of an engine's state, as returned by [`Engine::standing`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[doc(alias("status", "state"))]
 pub struct EngineStatus {
     /// The member's role.
     pub role: Role,
-    /// The highest generation that the engine knows. While a leader is known, that leader's own. Zero for an engine without leaders.
+    /// The highest generation that the engine knows. While a leader is known, this is the leader's generation. 0 for a leaderless engine.
     pub generation: Generation,
-    /// The leader of that generation, where known. Always the node itself for an engine without leaders.
+    /// The leader of `generation`, if known. A leaderless engine always reports the node itself.
     pub leader: Option<NodeId>,
     /// The commit index.
     pub commit: Index,
-    /// The last entry of the log.
+    /// The last index of the log.
     pub last: Index,
 }
 
-/// What a leader knows of one peer.
+/// A leader's view of a peer's replication progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerProgress {
-    /// The peer.
+    /// The ID of the peer.
     pub peer: NodeId,
-    /// The peer's log matches the leader's up to here, durably.
+    /// The match index: the peer has durably stored the leader's log up to this index.
     pub matched: Index,
-    /// The next entry to send.
+    /// The index of the next entry to send.
     pub next: Index,
-    /// Bytes of entries that the peer has not acknowledged.
+    /// The size of the entries that the peer has not acknowledged, in bytes.
     pub inflight_bytes: usize,
-    /// The peer needs a snapshot, because the log no longer holds the entries that it lacks.
+    /// Whether the peer needs a snapshot, because the entries that it lacks were compacted.
     pub needs_snapshot: bool,
 }
 
-/// Why an engine did not accept a request. The request did not happen.
+/// The reason why an engine rejected a request. A rejected request has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// Another node leads, or none.
+    /// This node is not the leader.
     #[error("this node does not lead")]
     NotLeader,
     /// The engine does not support the request.
     #[error("this engine does not support {0}")]
     Unsupported(&'static str),
-    /// The request breaks a rule.
+    /// The request is invalid, for the given reason.
     #[error("{0}")]
     Invalid(&'static str),
-    /// The request comes too early. The engine will accept it soon, so the node retries.
+    /// The engine cannot accept the request yet, but will soon. The node retries the request.
     #[error("{0}")]
     NotYet(&'static str),
     /// A new voter did not catch up in time. The voters are unchanged.
@@ -326,28 +341,28 @@ pub enum Refusal {
     NotCaughtUp(NodeId),
 }
 
-/// A message between members: a few fixed fields. Entries travel beside it.
+/// A protocol message between members. A message has only a few fixed fields; entries are sent alongside it.
 pub trait Message: Clone + Debug + Hash + Eq + Send + 'static {
-    /// The lane, which is the message's priority.
+    /// Returns the message's priority class.
     fn lane(&self) -> Lane;
 
-    /// The state that the sender's disk has reached when this message is sent, if the message tells. See [`Engine::recovered_state`].
+    /// Returns the state that the sender has persisted when this message is sent, if the message implies such a state. See
+    /// [`Engine::recovered_state`].
     fn asserts(&self) -> Option<DurableState> {
         None
     }
 
-    /// Appends the byte form.
+    /// Appends the encoded message to `out`.
     fn encode(&self, out: &mut BytesMut);
 
-    /// Reads the byte form from exactly these bytes.
+    /// Decodes a message that takes up all of `bytes`. Must not panic, because the bytes come from the network.
     ///
     /// # Errors
-    /// [`MessageError`] on anything that [`encode`](Self::encode) does not produce. Never panics: the bytes come from
-    /// the network.
+    /// Returns a [`MessageError`] for any input that [`encode`](Self::encode) does not produce.
     fn decode(bytes: Bytes) -> Result<Self, MessageError>;
 }
 
-/// The bytes are no message of this engine.
+/// The error for bytes that are not a valid message of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("not a message: {0}")]
 pub struct MessageError(pub &'static str);

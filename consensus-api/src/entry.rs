@@ -8,36 +8,36 @@ use crate::{
     Generation, Incarnation, Index, LogTime, NodeId, Payload, PayloadError, RecordError, SessionOp, record,
 };
 
-/// The id that a proposing node gives an entry. It is unique across all nodes and incarnations. So the node recognises the entry that a
-/// client waits for wherever it ends up in the log.
+/// The ID that the proposing node assigns to an entry, unique across all nodes and incarnations. The node uses the ID to recognize the
+/// entry that a client waits for, at whichever index the entry is committed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ProposalId {
-    /// The node that proposed the entry and answers its clients.
+    /// The node that proposed the entry and responds to its clients.
     pub node: NodeId,
-    /// That node's incarnation.
+    /// The incarnation of the proposing node.
     pub incarnation: Incarnation,
-    /// Counts the proposals of that incarnation, from 1.
+    /// The number of the proposal within the incarnation, starting at 1.
     pub sequence: u64,
 }
 
-/// The purpose of an entry.
+/// The type of an entry's content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
     /// Commands for the state machine.
     Commands = 1,
-    /// No content: a new leader's first entry, or the filler of a hole.
+    /// An empty entry: a new leader's first entry, or the filler of a hole.
     Noop = 2,
-    /// A [`Membership`](crate::Membership) in its byte form.
+    /// An encoded [`Membership`](crate::Membership).
     Membership = 3,
-    /// Commands for the state machine, each behind a [`SessionOp`](crate::SessionOp).
+    /// Commands for the state machine, each prefixed with a [`SessionOp`](crate::SessionOp).
     Sessions = 4,
     /// A digest of the proposing node's state, to compare replicas: u64 index, u64 digest.
     Digest = 5,
 }
 
 impl EntryKind {
-    /// The kind with that number, if there is one.
+    /// Returns the kind with the discriminant `kind`, or `None` if the value is unknown.
     pub const fn from_u8(kind: u8) -> Option<Self> {
         match kind {
             1 => Some(Self::Commands),
@@ -49,41 +49,43 @@ impl EntryKind {
         }
     }
 
-    /// Whether entries of this kind carry commands.
+    /// Returns whether entries of this kind carry commands.
     pub const fn has_commands(self) -> bool {
         matches!(self, Self::Commands | Self::Sessions)
     }
 }
 
-/// One entry of the log. Cheap to clone, because the body is shared. The proposing node encodes it once; it travels unchanged over the
-/// wire, into every log and to every state machine.
+/// A log entry: a batch of commands that are committed atomically, or a control entry (see [`EntryKind`]).
 ///
-/// An engine sets `generation` and `index` when it accepts an entry; Paxos may set them again. All other fields are fixed from then on,
-/// and are covered by `checksum`.
+/// Cloning is cheap, because the body is shared. The proposing node encodes the body once, and the same bytes go over the wire, into every
+/// log and to every state machine.
+///
+/// An engine sets `generation` and `index` when it accepts an entry, and Paxos may reassign them. All other fields never change, and are
+/// covered by `checksum`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// The term or ballot under which the entry was accepted into the log.
     pub generation: Generation,
     /// The position in the log.
     pub index: Index,
-    /// The purpose.
+    /// The type of the content.
     pub kind: EntryKind,
-    /// Reserved for later versions; 0 today.
+    /// Reserved for later versions; always 0.
     pub flags: u8,
-    /// How many commands the body holds; 0 unless the kind [carries commands](EntryKind::has_commands).
+    /// The number of commands in the body; 0 unless the kind [carries commands](EntryKind::has_commands).
     pub count: u32,
-    /// The unique id.
+    /// The unique ID of the proposal.
     pub proposal: ProposalId,
     /// The wall-clock time at which the entry was placed in the log, according to a majority.
     pub time: LogTime,
-    /// CRC32C over all fields that never change; see [`record`].
+    /// The CRC32C of all immutable fields; see [`record`].
     pub checksum: u32,
-    /// The commands, each a 4-byte length and its bytes; see [`Commands`].
+    /// The content. Each command is stored as a 4-byte length followed by its bytes; see [`Commands`].
     pub body: Bytes,
 }
 
 impl Entry {
-    /// An entry of the given kind and body, not yet placed in the log, with its checksum computed.
+    /// Creates an entry and computes its checksum. `generation` and `index` are 0 until an engine accepts the entry.
     pub fn new(kind: EntryKind, count: u32, proposal: ProposalId, time: LogTime, body: Bytes) -> Self {
         let mut entry = Self {
             generation: Generation::ZERO,
@@ -100,7 +102,7 @@ impl Entry {
         entry
     }
 
-    /// An empty entry at this position in the log.
+    /// Creates a no-op entry at the given log position.
     pub fn noop(generation: Generation, index: Index) -> Self {
         let mut entry = Self::new(EntryKind::Noop, 0, ProposalId::default(), LogTime::ZERO, Bytes::new());
         entry.generation = generation;
@@ -108,12 +110,13 @@ impl Entry {
         entry
     }
 
-    /// The size of this entry as a record, on disk or on the wire.
+    /// Returns the size of this entry as a record, on disk or on the wire.
     pub fn record_len(&self) -> usize {
         record::HEADER_BYTES + self.body.len()
     }
 
-    /// The commands of this entry, in order; for the kind `Sessions` each with its [`SessionOp`]. Empty for other kinds.
+    /// Returns an iterator over the commands, which is empty for kinds without commands. In a [`Sessions`](EntryKind::Sessions) entry, each
+    /// command is prefixed with its [`SessionOp`].
     pub fn commands(&self) -> Commands {
         let remaining = if self.kind.has_commands() { self.count } else { 0 };
         Commands::new(remaining, self.body.clone())
@@ -130,9 +133,9 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// Iterates over the commands of an entry without copying them.
+/// A zero-copy iterator over the commands of an entry. The associated `push` functions build an entry's body.
 ///
-/// If the body does not match the header, it yields one [`RecordError`] and ends.
+/// If the body holds fewer commands than the header states, the iterator yields a [`RecordError`] and ends.
 #[derive(Clone, Debug)]
 pub struct Commands {
     remaining: u32,
@@ -160,7 +163,7 @@ impl Iterator for Commands {
 }
 
 impl Commands {
-    /// The commands of a body with this stated count.
+    /// Creates an iterator over the first `count` commands in `body`.
     pub const fn new(count: u32, body: Bytes) -> Self {
         Self { remaining: count, body }
     }
@@ -173,7 +176,7 @@ impl Commands {
     /// Appends one command to a body under construction.
     ///
     /// # Errors
-    /// [`RecordError::TooLarge`] when the command alone exceeds [`record::BODY_BYTES_MAX`]; the body is unchanged.
+    /// Returns [`RecordError::TooLarge`] if the command alone exceeds [`record::BODY_BYTES_MAX`]; the body is unchanged.
     pub fn push(body: &mut BytesMut, command: &[u8]) -> Result<(), RecordError> {
         let len = checked_len(command.len())?;
         body.put_u32_le(len);
@@ -184,7 +187,7 @@ impl Commands {
     /// Encodes and appends one command. Returns its length in bytes.
     ///
     /// # Errors
-    /// [`PayloadError`] when the command has no byte form or is too large for any entry; the body is unchanged.
+    /// Returns [`PayloadError`] if the command cannot be encoded or is too large for any entry; the body is unchanged.
     pub fn push_payload(body: &mut BytesMut, command: &impl Payload) -> Result<usize, PayloadError> {
         let start = body.len();
         body.put_u32_le(0);
@@ -201,10 +204,10 @@ impl Commands {
         encoded
     }
 
-    /// Appends one command behind its session's header.
+    /// Appends a command, prefixed with the session header `op`.
     ///
     /// # Errors
-    /// As [`push`](Self::push).
+    /// Returns the same errors as [`push`](Self::push).
     pub fn push_in_session(body: &mut BytesMut, op: &SessionOp, command: &[u8]) -> Result<(), RecordError> {
         let mut head = [0; SessionOp::BYTES_MAX];
         let mut rest = &mut head[..];

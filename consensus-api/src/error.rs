@@ -10,62 +10,62 @@ use thiserror::Error;
 
 use crate::{GroupId, Index, NodeId, SessionId, TransportError};
 
-/// A node did not start. Nothing was written, unless the storage is new.
+/// The error returned when a node fails to start. Nothing was written, except that a new storage may have been created.
 #[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The cluster's name is empty or too long.
     #[error("the cluster name {name:?} is not 1 to 64 bytes long; choose a name within that")]
     ClusterName {
-        /// The name given.
+        /// The rejected name.
         name: String,
     },
-    /// The list of members does not fit.
+    /// The list of members is invalid.
     #[error("node {node} cannot start: {problem}")]
     Members {
-        /// The node that was to start.
+        /// The node that failed to start.
         node: NodeId,
-        /// What is wrong with the list, and the remedy.
+        /// The problem with the list, and the remedy.
         problem: &'static str,
     },
-    /// An option does not fit the others.
+    /// An option is invalid, or conflicts with another option.
     #[error("the option {field} {problem}")]
     Options {
-        /// Its name.
+        /// The name of the option.
         field: &'static str,
-        /// What is wrong, and the remedy.
+        /// The problem and the remedy.
         problem: &'static str,
     },
-    /// The storage refused.
+    /// The storage could not be opened.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The transport refused.
+    /// The transport could not be started.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The log or the snapshot does not fit the engine or the state machine.
+    /// The log or the snapshot is incompatible with the engine or the state machine.
     #[error("the log of node {node} cannot be used: {problem}")]
     Log {
-        /// The node that was to start.
+        /// The node that failed to start.
         node: NodeId,
-        /// What does not fit.
+        /// The description of the incompatibility.
         problem: String,
     },
-    /// A host cannot start this group.
+    /// A host cannot start a group.
     #[error("group {group} {problem}")]
     Group {
-        /// The group.
+        /// The group that failed to start.
         group: GroupId,
-        /// What is wrong, and the remedy.
+        /// The problem and the remedy.
         problem: String,
     },
-    /// There is no tokio runtime.
+    /// The node was started outside of a tokio runtime.
     #[error(
         "a node must be started within a tokio runtime: call `start` from an async function, or enter one first"
     )]
     NoRuntime,
 }
 
-/// A `main` that returns an error prints it with `Debug`, so `Debug` shows the same cause and remedy as `Display`.
+/// Implements `Debug` as `Display`. A `main` that returns an error prints it with `Debug`, which should show the cause and the remedy.
 macro_rules! debug_as_display {
     ($($error:ty),*) => {$(
         impl fmt::Debug for $error {
@@ -79,7 +79,7 @@ macro_rules! debug_as_display {
 debug_as_display!(StartError, Error, StorageError, TransportError);
 
 impl StartError {
-    /// The log of `node` continues a snapshot of entry `marked`, but the newest snapshot found ends with entry `newest`.
+    /// Creates the error for a missing snapshot: the log of `node` requires a snapshot at index `marked`, but the newest is at `newest`.
     pub fn snapshot_missing(node: NodeId, marked: Index, newest: Index) -> Self {
         let problem = format!(
             "it continues a snapshot of entry {marked}, but the newest there is of {newest}; restore the snapshot file, or remove this node and add it again with an empty folder"
@@ -87,7 +87,7 @@ impl StartError {
         Self::Log { node, problem }
     }
 
-    /// Names the group whose log an error is about. Group 0 goes without saying.
+    /// Adds `group` to the message of a [`Log`](Self::Log) error, unless the group is [`GroupId::ZERO`]. Other errors are unchanged.
     #[must_use]
     pub fn in_group(self, group: GroupId) -> Self {
         match self {
@@ -99,72 +99,74 @@ impl StartError {
     }
 }
 
-/// A request failed, or its outcome is unknown. Each variant says which, and whether the node keeps running.
+/// The error of a request to a node.
+///
+/// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the failed attempt have taken effect; see
+/// [`may_have_happened`](Self::may_have_happened). The node keeps running after every error except [`Stopped`](Self::Stopped).
 #[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No leader was reached in time, or this node was removed from the cluster and so has none. **It did not happen.** The node keeps
-    /// running. Retry; if the node was removed, at another member.
+    /// No leader was reached before the deadline, or this node was removed from the cluster. **The request had no effect.** Retry the
+    /// request, at another member if this node was removed.
     #[error("{}; it did not happen, {}", why_no_leader(*waited, *removed), if removed.is_some() { "ask a member" } else { "try again" })]
     NoLeader {
-        /// How long the node tried.
+        /// The time that the node spent trying.
         waited: Duration,
-        /// The entry as of which this node knows that it was removed.
+        /// The log index as of which this node knows that it was removed, if it was removed.
         removed: Option<Index>,
     },
-    /// Too many requests are under way. **It did not happen.** The node keeps running; retry later.
+    /// Too many requests are in flight. **The request had no effect.** Retry the request later.
     #[error(
         "the node is busy: {bytes_max} bytes of requests are under way; it did not happen, try again later"
     )]
     Busy {
-        /// The node's budget.
+        /// The node's budget for requests in flight, in bytes.
         bytes_max: usize,
     },
-    /// The request exceeds a limit. **It did not happen,** and never will in this size. The node keeps running.
+    /// The request exceeds a size limit. **The request had no effect,** and a retry fails too.
     #[error("the request takes {bytes} bytes, over the limit of {bytes_max}; it did not happen")]
     TooLarge {
-        /// Its size.
+        /// The size of the request, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// This node or engine cannot carry out such a request. **It did not happen.** The node keeps running.
+    /// The node or its engine rejected the request. **The request had no effect.**
     #[error("{reason}; it did not happen")]
     Refused {
-        /// Why.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// **It may have happened, or may still happen.** The node keeps running. Read before you retry, or make the command idempotent.
-    /// If [`was_applied`](Self::was_applied), the command did happen and only its response is lost.
+    /// **The request may have taken effect, or may still take effect.** Read the state before you retry, or make the command idempotent.
+    /// If [`was_applied`](Self::was_applied) returns `true`, the command was applied and only its response is lost.
     #[error("{}", unknown_outcome(reason))]
     OutcomeUnknown {
-        /// Why the outcome cannot be known.
+        /// The reason why the outcome is unknown.
         reason: &'static str,
     },
-    /// The session is unknown: it was idle for too long, was closed, or was evicted. **This attempt did not happen;** an earlier attempt
-    /// of the same command may have. The node keeps running; open a new session for the next commands.
+    /// The session is unknown, because it expired, was closed or was evicted. **This attempt had no effect,** but an earlier attempt of the
+    /// same command may have been applied. Open a new session for the next commands.
     #[error("session {session} is unknown or has expired; this attempt did not happen, open a new session")]
     SessionExpired {
-        /// The session.
+        /// The unknown session.
         session: SessionId,
     },
-    /// The disk has no room for new entries. **It did not happen.** The node keeps running, and accepts requests again once there is
-    /// room.
+    /// The disk has no free space for new entries. **The request had no effect.** The node accepts requests again once space is freed.
     #[error("the disk is full; it did not happen, make room and try again")]
     StorageFull,
-    /// The node has stopped, or a client reached no member ([`is_unreachable`](Self::is_unreachable) tells which). **It did not happen.**
-    /// Restart the node, or check the client's addresses.
+    /// The node has stopped, or a client reached no member; [`is_unreachable`](Self::is_unreachable) distinguishes the cases. **The request
+    /// had no effect.** Restart the node, or check the client's addresses.
     #[error("{}{cause}; it did not happen", if self.is_unreachable() { "" } else { "the node has stopped: " })]
     Stopped {
-        /// Why it stopped, or why no member was reached.
+        /// The reason why the node stopped, or why no member was reached.
         cause: Arc<str>,
     },
 }
 
-/// How the cause of an [`Error::Stopped`] begins when no member was reached.
+/// The prefix of the cause of an [`Error::Stopped`] when no member was reached.
 const UNREACHABLE: &str = "no member answers at ";
 
-/// How the reason of an [`Error::OutcomeUnknown`] begins when only the response is lost.
+/// The prefix of the reason of an [`Error::OutcomeUnknown`] when only the response is lost.
 const APPLIED: &str = "the command was applied, but ";
 
 fn unknown_outcome(reason: &str) -> String {
@@ -182,29 +184,29 @@ fn why_no_leader(waited: Duration, removed: Option<Index>) -> String {
 }
 
 impl Error {
-    /// Whether the request may have been carried out.
+    /// Returns whether the request may have taken effect.
     pub const fn may_have_happened(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. })
     }
 
-    /// Whether the command was certainly applied, and only its response is lost. Do not repeat such a command.
+    /// Returns whether the command was certainly applied, and only its response is lost. Do not repeat such a command.
     pub fn was_applied(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { reason } if reason.starts_with(APPLIED))
     }
 
-    /// No member was reached at that address, so the request was not sent. For authors of clients.
+    /// Creates the error for a request that was not sent because no member was reachable at `address`. For authors of clients.
     #[must_use]
     pub fn unreachable(address: &str, problem: &str) -> Self {
         Self::Stopped { cause: format!("{UNREACHABLE}{address}: {problem}").into() }
     }
 
-    /// Whether no member was reached, as opposed to a node that has stopped.
+    /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable, and not because a node has stopped.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::Stopped { cause } if cause.starts_with(UNREACHABLE))
     }
 }
 
-/// A storage failed or refused.
+/// The error of a log storage or a snapshot storage.
 #[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum StorageError {
@@ -213,17 +215,17 @@ pub enum StorageError {
     Io {
         /// The operation that failed, such as `cannot sync`.
         what: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// Acknowledged data is damaged. Nothing was changed.
+    /// Acknowledged data is corrupt. The storage was not modified.
     #[error("{} is damaged at byte {offset}: {problem}", file.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         file: PathBuf,
-        /// Where in it.
+        /// The offset of the corruption in the file, in bytes.
         offset: u64,
         /// The problem, the entries concerned, and the remedy.
         problem: String,
@@ -231,48 +233,48 @@ pub enum StorageError {
     /// The log belongs to another cluster, node or engine.
     #[error("{} belongs to {field} {found}, not {expected}; {remedy}", path.display())]
     Foreign {
-        /// The folder or file.
+        /// The directory or file.
         path: PathBuf,
-        /// `cluster`, `node` or `engine`.
+        /// The kind of owner that differs: `cluster`, `node` or `engine`.
         field: &'static str,
         /// The owner recorded in the log.
         found: String,
-        /// The owner expected.
+        /// The expected owner.
         expected: String,
-        /// The remedy.
+        /// The action that the operator should take.
         remedy: &'static str,
     },
     /// The format is newer than this program, or no longer supported.
     #[error("{} has format version {found}; {}", path.display(), which_program(*found, *oldest, *supported))]
     Version {
-        /// The file.
+        /// The file with the unsupported format.
         path: PathBuf,
-        /// Its version.
+        /// The format version of the file.
         found: u32,
-        /// The lowest version understood.
+        /// The oldest version that this program reads.
         oldest: u32,
-        /// The highest version understood.
+        /// The newest version that this program reads.
         supported: u32,
     },
-    /// Another process has the folder open.
+    /// Another process has the directory open.
     #[error("{} is in use by another process; stop that one, or choose another folder", path.display())]
     Locked {
-        /// The folder.
+        /// The locked directory.
         path: PathBuf,
     },
     /// The disk is full. Acknowledged data is safe.
     #[error("no space is left on the disk that holds {}", path.display())]
     Full {
-        /// The folder.
+        /// The directory on the full disk.
         path: PathBuf,
     },
-    /// An earlier write or sync failed, so the storage can no longer promise durability.
+    /// An earlier write or sync failed, so the storage can no longer guarantee durability.
     #[error("an earlier write failed, so this storage accepts no more; restart the node")]
     Poisoned,
-    /// The storage cannot do that.
+    /// The storage does not support the operation.
     #[error("{what}")]
     Unsupported {
-        /// What it cannot do.
+        /// The description of the unsupported operation.
         what: &'static str,
     },
 }
@@ -285,7 +287,7 @@ fn which_program(found: u32, oldest: u32, supported: u32) -> String {
 }
 
 impl StorageError {
-    /// For `map_err`: wraps an I/O error with the failed operation and the file.
+    /// Returns a closure for `map_err` that adds the operation `what` and `path` to an I/O error. A full disk becomes [`Full`](Self::Full).
     pub fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| match source.kind() {

@@ -7,133 +7,136 @@ use crate::{
     WriteSeq,
 };
 
-/// Identifies a read within one incarnation of a node. Drawn by the node, never taken from a client.
+/// The ID of a read, unique within an incarnation of a node. The node assigns the ID, and never takes it from a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadId(pub u64);
 
-/// The input of an engine.
+/// An input to [`Engine::step`](crate::Engine::step). `M` is the engine's message type.
 #[derive(Debug)]
 pub enum Event<'a, M> {
-    /// A message from a peer, with its `entries`.
+    /// A message arrived from a peer.
     Message {
         /// The sender.
         from: NodeId,
-        /// The message.
+        /// The decoded message.
         message: M,
-        /// The entries in the order sent; their checksums are right, nothing else is checked. An engine may take the bodies of the
-        /// entries that it writes to its log.
+        /// The entries sent with the message, in order. Only their checksums have been verified. An engine may take the bodies of the entries
+        /// that it writes to its log.
         entries: &'a mut [Entry],
     },
-    /// Put this entry into the log. The engine sets generation and index. It answers in the same step, in [`Effects::proposals`].
+    /// A request to append an entry. The engine sets generation and index, and responds in the same step in [`Effects::proposals`].
     Propose(Entry),
-    /// Find a read index: a node that has applied up to it sees every write that was acknowledged before now.
+    /// A request for a read index. A node that has applied up to the read index sees every write that was acknowledged before this event.
     Read(ReadId),
-    /// Like [`Read`](Self::Read), but a lease may answer it: a time in which no other member can lead, given a stated bound on clock
-    /// drift. An engine without a valid lease treats it as a read. The answer has the same form.
+    /// A request for a read index that may be served from a leader lease: a period in which no other member can become leader, given a
+    /// configured bound on clock drift. An engine without a valid lease treats the event as [`Read`](Self::Read).
     LeaseRead(ReadId),
-    /// Change the membership to this one, in whatever steps it takes. The engine answers in the same step, as for a proposal. Once
-    /// accepted, a second answer says how it ended: in force and committed ([`Outcome::Completed`]), given up with the voters unchanged
-    /// (refused), or not known to this member ([`Outcome::Unknown`]). Only a member that leads from the request to its end is sure to
-    /// give the second answer.
+    /// A request to change the membership, in as many steps as the engine needs.
+    ///
+    /// The engine accepts or rejects the request in the same step. An accepted request gets a second outcome: [`Outcome::Completed`] once the
+    /// membership is active and committed, [`Outcome::Refused`] if the change was aborted with the voters unchanged, or [`Outcome::Unknown`].
+    /// The second outcome is guaranteed only if this member remains leader until the change ends.
     ChangeMembership {
-        /// The id of the request.
+        /// The ID of the request.
         proposal: ProposalId,
         /// The target membership, without outgoing voters.
         membership: Membership,
     },
-    /// Transfer leadership to `to`, or to the best candidate. Answered like [`ChangeMembership`](Self::ChangeMembership); completed when
-    /// this member got a message of the new leader.
+    /// A request to transfer leadership. The outcomes are those of [`ChangeMembership`](Self::ChangeMembership). The transfer is complete
+    /// when this member receives a message from the new leader.
     TransferLeadership {
-        /// The id of the request.
+        /// The ID of the request.
         proposal: ProposalId,
-        /// The member that shall lead.
+        /// The transfer target, or `None` to let the engine choose the best candidate.
         to: Option<NodeId>,
     },
-    /// A member without a recorded disk has sent a message from this one. A leader whose engine can change memberships records the disk
-    /// in the membership, as soon as no other change is under way. If the leader's own disk is recorded, it gives no vote to a member
-    /// without one. The node repeats the event until the disk is recorded.
+    /// A member without a recorded store has sent a message from `store`. The node repeats the event until the store is recorded.
+    ///
+    /// A leader whose engine supports membership changes records the store in the membership, as soon as no other change is in progress. If
+    /// the leader's own store is recorded, the leader does not promote a member without a recorded store to voter.
     #[doc(alias = "StoreSeen")]
     StoreMet {
         /// The sender.
         member: NodeId,
-        /// The sender's disk.
+        /// The sender's store.
         store: StoreId,
     },
-    /// All writes up to this number are durable.
+    /// All writes up to this sequence number are durable.
     Durable(WriteSeq),
-    /// The state machine has applied all entries up to here. Sent before the engine acts on its own ([`Tick`](Self::Tick)), not with
-    /// every entry.
+    /// The state machine has applied all entries up to this index. The node sends the event before a [`Tick`](Self::Tick), not forevery entry.
     Applied(Index),
-    /// Entries requested with [`Effects::send_entries`] were sent, to some of these peers or to all. Comes before any other event.
+    /// Entries requested with [`Effects::send_entries`] were sent, to some or all of the peers. Precedes any other event.
     Sent(&'a [Sent]),
-    /// Entries to send were on disk only, or have waited for more to come: request them again. Nothing was sent.
+    /// Entries requested with [`Effects::send_entries`] were not sent, because they first had to be read from disk. The engine should request
+    /// them again.
     Loaded {
-        /// The peer that needs them.
+        /// The peer that needs the entries.
         to: NodeId,
     },
     /// Frames to this peer may have been lost.
     Unreachable(NodeId),
     /// The connection to this peer is up again.
     Connected(NodeId),
-    /// This node took a snapshot, durable in its snapshot storage. The log keeps the entries from `keep_from` on, as far as it still has
-    /// them. Repeated for the same snapshot when fewer entries are to be kept.
+    /// This node took a snapshot, which is now durable in the snapshot storage. The engine compacts the log but keeps the remaining entries
+    /// from `keep_from` on. The node repeats the event for the same snapshot when fewer entries need to be kept.
     SnapshotTaken {
-        /// What the snapshot covers.
+        /// The log prefix that the snapshot covers.
         mark: SnapshotMark,
-        /// The first entry to keep behind it; at most `mark.index + 1`.
+        /// The first index to keep in the log; at most `mark.index + 1`.
         keep_from: Index,
     },
     /// A snapshot from a peer is durable in the snapshot storage.
     SnapshotReceived {
-        /// The peer.
+        /// The peer that sent the snapshot.
         from: NodeId,
-        /// What the snapshot covers.
+        /// The log prefix that the snapshot covers.
         mark: SnapshotMark,
     },
-    /// A snapshot from [`Effects::snapshots_needed`] reached its peer, or could not be sent.
+    /// The transfer of a snapshot requested in [`Effects::snapshots_needed`] succeeded or failed.
     SnapshotSent {
-        /// The peer.
+        /// The receiver of the snapshot.
         to: NodeId,
-        /// The last entry it covers; `None` when it could not be sent.
+        /// The last index that the snapshot covers, or `None` if the transfer failed.
         upto: Option<Index>,
     },
     /// The deadline of [`Engine::deadline`](crate::Engine::deadline) has passed.
     Tick,
-    /// No entries came to carry the engine's [news](crate::Engine::has_news): send it alone.
+    /// A flush: no entries were proposed that could piggyback the [unsent commit index](crate::Engine::has_news), so the engine must send
+    /// the index in a message of its own.
     #[doc(alias("idle", "flush"))]
     Lull,
 }
 
-/// Entries that were sent: `first ..= last`.
+/// The node's report that it sent the entries `first ..= last` to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Sent {
     /// The receiver.
     pub to: NodeId,
-    /// The first entry.
+    /// The index of the first entry sent.
     pub first: Index,
-    /// The last entry; it may precede the last one requested.
+    /// The index of the last entry sent, which may be lower than the last index requested.
     pub last: Index,
-    /// Their bytes.
+    /// The size of the entries sent, in bytes.
     pub bytes: usize,
 }
 
-/// When a message may leave.
+/// The condition for sending a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum After {
-    /// At once: the message asserts nothing that is not durable.
+    /// Send immediately. The message asserts nothing that is not yet durable.
     Now,
-    /// Once this write is durable, and only if [`Engine::still_true`](crate::Engine::still_true) holds then.
+    /// Send once this write is durable, and only if [`Engine::still_true`](crate::Engine::still_true) then returns `true`.
     Durable(WriteSeq),
 }
 
-/// The entries `first ..= last` to send with a message: as many as fit in `bytes_max`, and at least one.
+/// The entries `first ..= last` to send with a message. The node sends as many entries as fit in `bytes_max`, and at least 1.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EntryRange {
-    /// The first entry.
+    /// The index of the first entry.
     pub first: Index,
-    /// The last entry.
+    /// The index of the last entry.
     pub last: Index,
-    /// The most bytes of records.
+    /// The maximum size of the encoded entries, in bytes.
     pub bytes_max: usize,
 }
 
@@ -142,60 +145,62 @@ pub struct EntryRange {
 pub struct Outgoing<M> {
     /// The receiver.
     pub to: NodeId,
-    /// When it may leave.
+    /// The condition for sending the message.
     pub after: After,
-    /// The message.
+    /// The protocol message.
     pub message: M,
-    /// The entries to send with it. Such a message always leaves [`Now`](After::Now), or is dropped when the entries must be loaded
-    /// first.
+    /// The entries to send with the message. A message with entries is always sent [`Now`](After::Now), or is dropped if the entries must
+    /// first be read from disk.
     pub entries: Option<EntryRange>,
 }
 
-/// The answer to a request.
+/// An engine's response to a proposal, a membership change or a leadership transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
-    /// Accepted into the log under this generation (zero from an engine without leaders), but not yet committed. For a change of
-    /// membership or a transfer of leadership: begun.
+    /// The entry was appended under this generation (0 for a leaderless engine), but is not yet committed. For a membership change or a
+    /// leadership transfer, the operation has started.
     Accepted(Generation),
-    /// An accepted change of membership or transfer of leadership is done.
+    /// An accepted membership change or leadership transfer has completed.
     Completed,
-    /// Refused. It did not happen.
+    /// The request was rejected and had no effect.
     Refused(Refusal),
-    /// It may still be committed, or never; the engine will give no further answer.
+    /// The request may or may not be committed later. The engine reports no further outcome.
     Unknown,
 }
 
-/// The output of an engine. [`Engine::step`](crate::Engine::step) appends to it, and the node empties and reuses it: in the steady state
-/// a step allocates nothing.
+/// The output of an engine: writes, messages, the commit index and responses. Comparable to `Ready` in etcd's Raft.
+///
+/// [`Engine::step`](crate::Engine::step) appends to the effects, and the node drains and reuses them. In the steady state a step
+/// therefore allocates nothing.
 #[derive(Clone, Debug)]
 pub struct Effects<M> {
     seq: WriteSeq,
     batch: Batch,
-    /// Messages to send.
+    /// The messages to send.
     pub sends: Vec<Outgoing<M>>,
-    /// The new commit index; zero if it has not grown.
+    /// The new commit index, or 0 if the commit index has not advanced.
     pub committed: Index,
-    /// Answers to reads: apply up to the index, then read.
+    /// The responses to reads. The node applies the log up to the read index, and then executes the read.
     pub reads: Vec<(ReadId, Result<Index, Refusal>)>,
-    /// Answers to requests.
+    /// The outcomes of proposals, membership changes and leadership transfers.
     pub proposals: Vec<(ProposalId, Outcome)>,
     aborted_below: Generation,
     forgotten_below: Generation,
-    /// Peers that need a snapshot, because the log no longer holds the entries that they lack. Answered by [`Event::SnapshotSent`].
+    /// The peers that need a snapshot, because the entries that they lack were compacted. The node responds with [`Event::SnapshotSent`].
     pub snapshots_needed: Vec<NodeId>,
-    /// Restore the state machine from the newest snapshot, which is this one.
+    /// The mark of the newest snapshot, if the node must restore the state machine from that snapshot.
     pub restore: Option<SnapshotMark>,
-    /// The engine cannot continue; the node stops with this cause.
+    /// The cause of an unrecoverable error. The node stops and reports the cause.
     pub fatal: Option<String>,
 }
 
 impl<M> Effects<M> {
-    /// No effects. The first write will be number 1.
+    /// Creates empty effects. The first write gets sequence number 1.
     pub const fn new() -> Self {
         Self::after(WriteSeq(0))
     }
 
-    /// No effects, of an engine whose last write had this number.
+    /// Creates empty effects for an engine whose last write had the sequence number `seq`.
     pub const fn after(seq: WriteSeq) -> Self {
         Self {
             seq,
@@ -212,30 +217,31 @@ impl<M> Effects<M> {
         }
     }
 
-    /// Writes a change, and returns the number under which it becomes durable. All writes until [`take_batch`](Self::take_batch) form one
-    /// batch with one number.
+    /// Queues a change to the log, and returns the sequence number of its write. All changes until the next
+    /// [`take_batch`](Self::take_batch) form a single batch and share that number.
     pub fn write(&mut self, op: Op) -> WriteSeq {
         self.batch.push(op);
         WriteSeq(self.seq.0 + 1)
     }
 
-    /// Writes the engine's hard state. See [`write`](Self::write).
+    /// Queues a write of the engine's hard state. See [`write`](Self::write).
     pub fn write_hard_state(&mut self, bytes: Bytes) -> WriteSeq {
         self.write(Op::HardState(bytes))
     }
 
-    /// The number of the newest write. Once it is durable, all earlier writes are too.
+    /// Returns the sequence number of the newest write. Once that write is durable, all earlier writes are durable too.
     pub fn newest_write(&self) -> WriteSeq {
         if self.batch.is_empty() { self.seq } else { WriteSeq(self.seq.0 + 1) }
     }
 
-    /// Sends a message.
+    /// Queues a message for the peer `to`.
     pub fn send(&mut self, to: NodeId, after: After, message: M) {
         self.sends.push(Outgoing { to, after, message, entries: None });
     }
 
-    /// Sends a message with entries. The node answers with [`Event::Sent`], or later with [`Event::Loaded`]. A message to the node itself
-    /// comes back as [`Event::Message`]: that is how an engine reads its own log.
+    /// Queues a message with entries. The node responds with [`Event::Sent`], or later with [`Event::Loaded`].
+    ///
+    /// A message to the node itself comes back as [`Event::Message`], which lets an engine read its own log.
     pub fn send_entries(&mut self, to: NodeId, message: M, entries: EntryRange) {
         self.sends.push(Outgoing { to, after: After::Now, message, entries: Some(entries) });
     }
@@ -245,30 +251,32 @@ impl<M> Effects<M> {
         self.committed = self.committed.max(index);
     }
 
-    /// Entries accepted under a generation lower than this are committed by now or never will be. A request whose entry is still missing
-    /// after the node has applied up to the commit index did not happen.
+    /// Declares that every entry accepted under a generation below `generation` is either committed by now or never will be.
+    ///
+    /// If a request's entry is still missing after the node has applied up to the commit index, the request had no effect.
     pub fn abort_below(&mut self, generation: Generation) {
         self.aborted_below = self.aborted_below.max(generation);
     }
 
-    /// The engine will give no outcome for entries that were accepted under a generation lower than this and are not committed yet. Some
-    /// may still be committed, so once the node has applied up to the commit index, their requests end with an unknown outcome. For engines
-    /// in which a later leader may adopt what an earlier one left.
+    /// Declares that the engine reports no outcome for uncommitted entries accepted under a generation below `generation`.
+    ///
+    /// Such entries may still be committed, so their requests end with an unknown outcome once the node has applied up to the commit index.
+    /// This method is for engines in which a later leader may adopt the entries of an earlier leader.
     pub fn forget_below(&mut self, generation: Generation) {
         self.forgotten_below = self.forgotten_below.max(generation);
     }
 
-    /// See [`abort_below`](Self::abort_below). Zero if it was not called.
+    /// Returns the highest generation passed to [`abort_below`](Self::abort_below), or 0 if there was no call.
     pub const fn aborted_below(&self) -> Generation {
         self.aborted_below
     }
 
-    /// See [`forget_below`](Self::forget_below). Zero if it was not called.
+    /// Returns the highest generation passed to [`forget_below`](Self::forget_below), or 0 if there was no call.
     pub const fn forgotten_below(&self) -> Generation {
         self.forgotten_below
     }
 
-    /// Takes the writes as one batch with its number; `None` when there are none.
+    /// Takes the queued writes as a batch with its sequence number. Returns `None` if no write is queued.
     pub fn take_batch(&mut self) -> Option<(WriteSeq, Batch)> {
         if self.batch.is_empty() {
             return None;
@@ -277,7 +285,7 @@ impl<M> Effects<M> {
         Some((self.seq, std::mem::take(&mut self.batch)))
     }
 
-    /// Whether the event had no effects, like most acknowledgements.
+    /// Returns whether there are no effects, as after most acknowledgements.
     pub fn is_empty(&self) -> bool {
         self.committed == Index::ZERO
             && self.sends.is_empty()
@@ -291,7 +299,7 @@ impl<M> Effects<M> {
             && self.fatal.is_none()
     }
 
-    /// Empties all but the batch, and keeps the memory and the count of writes. The batch must have been taken.
+    /// Clears the effects, but keeps the allocations and the write sequence number. Call [`take_batch`](Self::take_batch) first.
     pub fn clear(&mut self) {
         debug_assert!(self.batch.is_empty(), "writes are taken, not dropped");
         self.sends.clear();

@@ -1,9 +1,9 @@
-//! [`PayloadSchema`]: the grammar of a type's byte form, derived from the type alone. It lets two programs check whether they read each other's
-//! commands.
+//! [`PayloadSchema`]: the grammar of a type's postcard encoding, derived from the type alone. With it, members check whether they can decode
+//! each other's commands.
 //!
-//! [`recorder`] derives it. It contains neither names nor the grouping of fields into structs, because the bytes contain neither.
-//! Variants may have been added at the end of an enum, so two programs are compared by the variants that both know. Whether a value holds
-//! a variant that the other program lacks is found by parsing its bytes with the other's grammar.
+//! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into structs, because the encoding has neither.
+//! A newer program may have appended variants to an enum, so 2 schemas are compared by their common variants. To find out whether a value
+//! holds a variant that another program lacks, the value's bytes are parsed with that program's schema.
 
 mod notes;
 mod recorder;
@@ -13,18 +13,18 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The structure of a type's values, as far as it is known.
+/// The grammar of a type's postcard encoding, as far as it could be derived.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
 pub struct PayloadSchema {
-    /// The first rule is that of the value itself. A rule has one sequence for each variant of an enum, otherwise a single one. An empty
-    /// rule is unknown.
+    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for an enum, and otherwise a single sequence.
+    /// An empty rule is unknown.
     rules: Vec<Vec<Sequence>>,
 }
 
-/// Parts that follow each other.
+/// Consecutive parts of an encoding.
 type Sequence = Vec<Part>;
 
-/// The parts in the `postcard` format. Later versions may add more at the end.
+/// An element of the postcard format. Schemas are sent between members, so new variants must go at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
 enum Part {
     Bool,
@@ -42,63 +42,63 @@ enum Part {
     F64,
     Char,
     Text,
-    /// Its content follows this rule, if there is any.
+    /// An optional value, described by the rule with this index.
     Option(u16),
-    /// Each element follows this rule; an element of a map is a key and a value.
+    /// A list whose elements are described by the rule with this index. An element of a map is a key and a value.
     List(u16),
-    /// Followed by the variant of this rule that it names.
+    /// A variant index, followed by that variant of the rule with this index.
     Enum(u16),
-    /// The rest is unknown.
+    /// The unknown remainder of a sequence.
     Unknown,
 }
 
-/// How much of what one program writes another one can read.
+/// The values that a reader can decode, given its own schema and the writer's schema.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reads {
-    /// Nothing is safe: bytes that parse may mean something else.
+    /// No value is safe: bytes that parse may have a different meaning.
     Nothing,
-    /// All values but those with a variant that it does not know: see [`PayloadSchema::knows`].
+    /// All values except those with an enum variant that the reader lacks; see [`PayloadSchema::knows`].
     KnownVariants,
-    /// All values, as far as the forms are known.
+    /// All values, as far as the schemas are known.
     All,
 }
 
-/// Deeper nested values are not checked.
+/// The maximum nesting depth that is checked.
 const DEPTH_MAX: u32 = 64;
 
-/// Why the parsing of a value stopped early.
+/// The reason why parsing a value stopped early.
 enum End {
     UnknownVariant,
     Untold,
 }
 
 impl PayloadSchema {
-    /// The form of this type. For most types this takes well below a millisecond.
+    /// Derives the schema of `T`. For most types this takes well below 1 ms.
     pub fn of<T: DeserializeOwned>() -> Self {
         recorder::record::<T>()
     }
 
-    /// The form's own byte form, for other members.
+    /// Encodes the schema for sending to other members.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).unwrap_or_default()
     }
 
-    /// Reads it back. A form that only a later version can read is unknown.
+    /// Decodes a schema. Returns the unknown schema if only a later version can decode the bytes.
     pub fn decode(bytes: &[u8]) -> Self {
         postcard::from_bytes(bytes).unwrap_or_default()
     }
 
-    /// Equal for equal forms; 0 if the form is unknown.
+    /// Returns a checksum that is equal for equal schemas, and 0 for the unknown schema.
     pub fn digest(&self) -> u32 {
         if self.is_known() { crc32c::crc32c(&self.encode()).max(1) } else { 0 }
     }
 
-    /// Whether at least the beginning is known.
+    /// Returns whether at least the first part of the schema is known.
     pub fn is_known(&self) -> bool {
         self.rule(0).is_some_and(|value| value[0].first() != Some(&Part::Unknown))
     }
 
-    /// How much a program with this form can read of what a program with the other form writes.
+    /// Returns which values a program with this schema can decode, of the values written by a program with the schema `other`.
     pub fn reads(&self, other: &Self) -> Reads {
         let (mut reads, mut seen, mut open) = (Reads::All, BTreeSet::new(), vec![(0, 0)]);
         while let Some((own, others)) = open.pop() {
@@ -118,7 +118,7 @@ impl PayloadSchema {
         reads
     }
 
-    /// `false` if this value, in its byte form, holds an enum variant that this form lacks.
+    /// Returns `false` if the encoded `value` holds an enum variant that this schema lacks.
     pub fn knows(&self, mut value: &[u8]) -> bool {
         !matches!(self.skip_rule(0, 0, &mut value, 0), Err(End::UnknownVariant))
     }
@@ -151,7 +151,7 @@ impl PayloadSchema {
                     let before = bytes.len();
                     self.skip_rule(rule, 0, bytes, depth)?;
                     if bytes.len() == before {
-                        break; // its elements have no bytes, however many there are
+                        break; // the elements take 0 bytes, so their count is irrelevant
                     }
                 }
                 Ok(())
@@ -166,7 +166,7 @@ impl PayloadSchema {
     }
 }
 
-/// Whether the known parts are equal. The rules that they refer to are added to `open`, to be compared later.
+/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to to `open`, for later comparison.
 fn agree(own: &[Part], others: &[Part], open: &mut Vec<(u16, u16)>) -> bool {
     for at in 0..own.len().max(others.len()) {
         match (own.get(at), others.get(at)) {
@@ -187,7 +187,7 @@ fn skip_bytes(bytes: &mut &[u8], len: u64) -> Result<(), End> {
     Ok(())
 }
 
-/// Reads a variable-length number; only its lowest 64 bits count.
+/// Reads a varint, and returns its lowest 64 bits.
 fn number(bytes: &mut &[u8]) -> Result<u64, End> {
     let mut number = 0;
     for shift in (0..).step_by(7) {

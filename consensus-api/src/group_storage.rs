@@ -1,33 +1,36 @@
-//! [`GroupStorage`]: keeps the logs of many groups.
+//! The [`GroupStorage`] trait, which stores the logs of many consensus groups.
 
 use std::pin::Pin;
 use std::task::Context;
 
 use crate::{GroupId, Identity, LogStorage, StorageError, StoreId};
 
-/// Ready once the removal of a log is durable.
+/// A future that completes once the removal of a log is durable.
 pub type LogRemoval = Pin<Box<dyn Future<Output = Result<(), StorageError>> + Send>>;
 
-/// What a storage of groups found when it was attached.
+/// The result of [`GroupStorage::attach`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct RecoveredGroups {
-    /// The id of the storage as a whole. The log of [`GroupId::ZERO`] has the same.
+    /// The ID of the storage as a whole, which is also the store ID of the log of [`GroupId::ZERO`].
     pub store: StoreId,
-    /// Whether this storage has ever taken the place of a damaged one, whose groups are unknown. The host then founds no group alone: that
-    /// might be one that it had before, and that goes on elsewhere.
+    /// Whether this storage has ever replaced a corrupt storage, whose groups are unknown. If so, the host never bootstraps a group alone,
+    /// because the group may have existed before and may still run on other hosts.
     pub is_substitute: bool,
-    /// What recovery repaired, for the operator.
+    /// Warnings for the operator about what recovery repaired.
     pub notes: Vec<String>,
 }
 
-/// The logs of all groups of a host. Each keeps the promises of a [`LogStorage`]; they may share files and syncs.
+/// The storage for the logs of all groups of a host. The logs may share files and fsyncs.
 ///
-/// What it promises besides:
-/// 1. **Apart.** Nothing that is written to one log shows in another.
-/// 2. **An id for each log.** A log that is created after the removal of its group's last one has another
-///    [`store`](crate::Recovered::store). So the other members notice that it has forgotten its votes.
-/// 3. **Removed stays removed.** After a crash a log is whole or gone, and it is gone if its removal was reported.
-/// 4. **Driven.** The logs may do nothing until [`poll_work`](Self::poll_work) is called. What needs such a call wakes its task.
+/// # Contract
+///
+/// Each log keeps the contract of [`LogStorage`]. In addition:
+/// 1. **Isolated.** A write to a log is never visible in another log.
+/// 2. **A new ID for each log.** A log that is created after its group's previous log was removed has a different
+///    [`store`](crate::Recovered::store). The other members thereby detect that the replica has lost its votes.
+/// 3. **Atomic removal.** After a crash, a log is either complete or gone. The log is gone if its removal was reported.
+/// 4. **Polled.** The logs may defer all work until [`poll_work`](Self::poll_work) is called. An operation that needs such a call wakes
+///    the polling task.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a storage for groups",
     note = "give the host one with `.storage(...)`: `FileLogs` or `MemoryLogs`; a `FileLog` holds a single group"
@@ -36,10 +39,10 @@ pub trait GroupStorage: Send + 'static {
     /// The log of one group.
     type Log: LogStorage;
 
-    /// As [`LogStorage::engine`]. All groups run the same engine.
+    /// Returns the name of the engine that wrote the logs, like [`LogStorage::engine`]. All groups run the same engine.
     ///
     /// # Errors
-    /// [`StorageError`] when the storage cannot be read.
+    /// Returns [`StorageError`] if the storage cannot be read.
     fn engine(&self) -> Result<Option<String>, StorageError> {
         Ok(None)
     }
@@ -48,27 +51,27 @@ pub trait GroupStorage: Send + 'static {
     /// [`engine`](Self::engine).
     ///
     /// # Errors
-    /// [`StorageError`] when the storage belongs to another identity, is damaged, or cannot be read or created.
+    /// Returns [`StorageError`] if the storage belongs to another identity, is corrupt, or cannot be read or created.
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError>;
 
-    /// The groups that have a log, in ascending order.
+    /// Returns the groups that have a log, in ascending order.
     fn groups(&self) -> Vec<GroupId>;
 
-    /// The log of a group, which is created if there is none. It is yet to be [attached](LogStorage::attach). The host has dropped every
-    /// earlier value for this group.
+    /// Returns the log of `group`, and creates the log if it does not exist. The caller still has to [attach](LogStorage::attach) the log.
+    /// The host has dropped every earlier handle to this group's log.
     ///
     /// # Errors
-    /// [`StorageError`] when the storage has failed.
+    /// Returns [`StorageError`] if the storage has failed.
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError>;
 
-    /// Begins to remove the log and the snapshots of a group, if it has any. The host has dropped that log, and never removes
-    /// [`GroupId::ZERO`].
+    /// Starts removing the log and the snapshots of `group`, if any. The host has dropped the log, and never removes [`GroupId::ZERO`].
     fn remove(&mut self, group: GroupId) -> LogRemoval;
 
-    /// Does the work that the logs share: begins to write what was submitted, and tells each log what has become durable. Appends to
-    /// `overdue` the groups whose old entries keep the storage from freeing space. The host has them take a snapshot.
+    /// Performs the work that the logs share: starts writing the submitted batches, and notifies each log of the batches that became durable.
+    ///
+    /// Appends to `overdue` the groups whose old entries prevent the storage from freeing space. The host makes those groups take a snapshot.
     ///
     /// # Errors
-    /// A failure that ends all logs.
+    /// Returns a [`StorageError`] for a failure that affects all logs.
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError>;
 }

@@ -1,34 +1,33 @@
-//! [`Handover`]: a leader transfers leadership to another member (Ongaro's thesis, section 3.10).
+//! [`Handover`]: the leader's side of a leadership transfer (Ongaro's thesis, section 3.10).
 //!
-//! Each engine decides which member may lead next, when its log is complete, and which message makes it start an
-//! election. How long the leader waits, and when the operator's request is answered, is common to all.
+//! Each engine decides which member may become leader, when the target's log is up to date, and which message makes the target campaign.
+//! This module has the shared rules: how long the leader waits, and when the request gets its response.
 
 use crate::{Effects, Generation, NodeId, Refusal, Time, Timing, TransferRequest, UnhashedTime};
 
-/// The transfer of leadership that a member carries out as leader, and the request that waits for its outcome.
+/// The state of a leadership transfer on the old leader, with the request that waits for the outcome (Ongaro's thesis, section 3.10).
 #[derive(Clone, Hash, Default, Debug)]
 pub struct Handover {
     transfer: Option<Transfer>,
-    /// When this leader last began one. Its target may be elected at any time from then on.
+    /// The start time of this leader's latest transfer. The target may be elected at any time from then on.
     began: Option<UnhashedTime>,
-    /// Answered once the transfer has failed, or the next leader is known. `None` if the leader itself began the
-    /// transfer.
+    /// The request that gets a response once the transfer fails or the next leader is known. `None` if the leader initiated the transfer.
     request: Option<TransferRequest>,
 }
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Hash, Debug)]
 struct Transfer {
     target: NodeId,
-    /// After this the transfer has failed.
+    /// The time at which the transfer times out.
     deadline: UnhashedTime,
-    /// The target was asked to take over. The message may have been lost.
+    /// Whether the target was told to campaign (`TimeoutNow` in Raft). The message may have been lost.
     asked: bool,
 }
 
 impl Handover {
-    /// An operator asks the leader of `generation` to transfer leadership to `target`, or is refused. Answers at once
-    /// if there is nothing to do.
+    /// Handles a transfer request on the leader of `generation`. `target` is the transfer target, or the reason to reject the request.
+    /// Completes the request immediately if the target is the leader itself.
     pub fn on_request<M>(
         &mut self,
         request: TransferRequest,
@@ -43,10 +42,10 @@ impl Handover {
         }
     }
 
-    /// Checks that a leader may begin a transfer: no other one is under way, and no change of membership.
+    /// Checks that a leader may start a transfer: no other transfer and no membership change is in progress.
     ///
     /// # Errors
-    /// The reason to refuse the request.
+    /// Returns the reason to reject the request.
     pub const fn check_idle(
         &self,
         are_voters_changing: bool,
@@ -61,15 +60,15 @@ impl Handover {
         if is_membership_open { Err(TransferRequest::SETTLING) } else { Ok(()) }
     }
 
-    /// Begins a transfer to `target`, which has to be elected within the shortest election timeout.
+    /// Starts a transfer to `target`, which must be elected within the minimum election timeout.
     pub fn begin(&mut self, target: NodeId, now: Time, timing: &Timing) {
         let deadline = UnhashedTime(now + timing.election_timeout_min);
         self.transfer = Some(Transfer { target, deadline, asked: false });
         self.began = Some(UnhashedTime(now));
     }
 
-    /// This leader lost its vote, and that is committed: it transfers leadership to `target` (section 4.2.2). Returns whether it has to step
-    /// down instead, because there is no target.
+    /// Starts a transfer to `target` on a leader whose removal from the voters is committed (Ongaro's thesis, section 4.2.2).
+    /// Returns `true` if the leader must step down instead, because there is no target and no transfer in progress.
     pub fn retire(&mut self, target: Option<NodeId>, now: Time, timing: &Timing) -> bool {
         if self.is_under_way() {
             return false;
@@ -80,29 +79,29 @@ impl Handover {
         target.is_none()
     }
 
-    /// Whether a transfer is under way. Until it is over, the leader takes no proposals.
+    /// Returns whether a transfer is in progress. The leader accepts no proposals during a transfer.
     pub const fn is_under_way(&self) -> bool {
         self.transfer.is_some()
     }
 
-    /// When this leader last began a transfer, failed or not: from then on it has no lease.
+    /// Returns the start time of this leader's latest transfer, even if that transfer failed. From that time on, the leader has no lease.
     pub fn began(&self) -> Option<Time> {
         self.began.map(|began| began.0)
     }
 
-    /// When the transfer under way times out.
+    /// Returns the time at which the current transfer times out, or [`Time::MAX`] if no transfer is in progress.
     pub fn deadline(&self) -> Time {
         self.transfer.as_ref().map_or(Time::MAX, |transfer| transfer.deadline.0)
     }
 
-    /// Called with each heartbeat: the target is asked again, because the message may have been lost.
+    /// Makes [`ask`](Self::ask) return the target again. Call this method with each heartbeat, because the message may have been lost.
     pub const fn ask_again(&mut self) {
         if let Some(transfer) = &mut self.transfer {
             transfer.asked = false;
         }
     }
 
-    /// Ends the transfer if it has timed out, or its target has lost its vote. Returns whether it did.
+    /// Aborts the transfer if it has timed out or its target is no longer a voter. Returns whether the transfer was aborted.
     pub fn has_failed<M>(
         &mut self,
         now: Time,
@@ -124,20 +123,21 @@ impl Handover {
         true
     }
 
-    /// The target, if it is to be asked now: its log is complete, and it was not asked since the last heartbeat.
+    /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up to
+    /// date, and the message was not yet sent since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
         let transfer = self.transfer.as_mut().filter(|transfer| !transfer.asked)?;
         transfer.asked = is_ready(transfer.target);
         transfer.asked.then_some(transfer.target)
     }
 
-    /// This member lost leadership. The request waits until the next leader is known.
+    /// Ends the transfer because this member lost leadership. The request stays pending until the next leader is known.
     pub const fn stop_leading(&mut self) {
         self.transfer = None;
         self.began = None;
     }
 
-    /// This member, `this`, has learnt of a leader: answers the request of a transfer that is over.
+    /// Responds to the request of an ended transfer, now that the member `this` has learned that `leader` is the leader.
     pub fn on_leader<M>(&mut self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         if self.transfer.is_none()
             && let Some(request) = self.take_request()
@@ -146,7 +146,7 @@ impl Handover {
         }
     }
 
-    /// The request, for the caller to answer.
+    /// Takes the pending request, to which the caller must respond.
     pub const fn take_request(&mut self) -> Option<TransferRequest> {
         self.request.take()
     }
@@ -160,7 +160,7 @@ mod tests {
     const THIS: NodeId = NodeId(1);
     const TARGET: NodeId = NodeId(2);
 
-    /// A transfer that an operator has requested, and that began at [`Time::ZERO`].
+    /// Returns a requested transfer to `TARGET` that began at [`Time::ZERO`].
     fn requested() -> Handover {
         let request = ProposalId { node: NodeId(9), incarnation: Incarnation(9), sequence: 9 };
         let (mut handover, mut effects) = (Handover::default(), Effects::<()>::new());
@@ -225,7 +225,7 @@ mod tests {
         let mut handover = requested();
         assert_eq!(outcomes(|effects| handover.on_leader(THIS, THIS, effects)), [], "it is under way");
         handover.stop_leading();
-        handover.stop_leading(); // a candidacy in between came to nothing
+        handover.stop_leading(); // after a failed campaign in between
         assert_eq!(handover.began(), None);
         assert_eq!(outcomes(|effects| handover.on_leader(THIS, TARGET, effects)), [Outcome::Completed]);
         assert_eq!(outcomes(|effects| handover.on_leader(THIS, TARGET, effects)), []);

@@ -1,13 +1,13 @@
-//! Identities: nodes, groups, clusters, stores and incarnations, and the [`Identity`] that holds them together.
+//! The IDs of nodes, groups, clusters, stores and incarnations, and the [`Identity`] that combines them.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A member of a cluster, by number. Any value is allowed; a number belongs to one member for good.
+/// The ID of a cluster member. Any value is allowed, and an ID belongs to its member permanently.
 ///
-/// A member that lost its disk returns under a new number, or is removed and added again first: the old number has votes and promises
-/// that the new disk does not remember.
+/// A member that lost its disk must rejoin under a new ID, or be removed and added again, because the new disk lacks the votes and promises
+/// made under the old ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -17,8 +17,8 @@ impl From<u64> for NodeId {
     }
 }
 
-/// One of the consensus groups of a cluster, by number. Each group has its own log, members and leader. A node that runs without a host
-/// is of group [`ZERO`](Self::ZERO).
+/// The ID of a consensus group within a cluster. Each group has its own log, members and leader. A node that runs without a host belongs to
+/// group [`ZERO`](Self::ZERO).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[doc(alias("shard", "region", "range", "tablet"))]
 pub struct GroupId(pub u32);
@@ -34,20 +34,20 @@ impl From<u32> for GroupId {
     }
 }
 
-/// The name of a cluster: 1 to [`ClusterName::BYTES_MAX`] bytes. Nodes of different clusters refuse each other.
+/// The name of a cluster, 1 to [`ClusterName::BYTES_MAX`] bytes long. Nodes of different clusters reject each other's connections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterName(Arc<str>);
 
 impl ClusterName {
-    /// The longest name, in bytes of UTF-8.
+    /// The maximum length of a name, in bytes of UTF-8.
     pub const BYTES_MAX: usize = 64;
 
-    /// Checks the length. `None` for an empty name or one beyond [`BYTES_MAX`](Self::BYTES_MAX).
+    /// Creates a cluster name. Returns `None` if `name` is empty or longer than [`BYTES_MAX`](Self::BYTES_MAX).
     pub fn new(name: &str) -> Option<Self> {
         (!name.is_empty() && name.len() <= Self::BYTES_MAX).then(|| Self(name.into()))
     }
 
-    /// The name as text.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -62,28 +62,28 @@ pub struct ClusterId(pub [u8; 16]);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineName(pub &'static str);
 
-/// A disk, by a random number drawn when its log was created. A node that returns with another store under its old id has lost its votes
-/// and promises.
+/// The ID of a node's disk, drawn at random when the log is created. A node that comes back with its old [`NodeId`] but a different store
+/// has lost its votes and promises.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StoreId(pub u128);
 
-/// One run of a node's process, by a random number drawn at its start. It tells late messages of an earlier incarnation from those of this
-/// one.
+/// The ID of a single run of a node's process, drawn at random at startup. Distinguishes delayed messages of an earlier run from messages of
+/// the current run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Incarnation(pub u64);
 
-/// What storage and transport must know before anything runs: the owner of the log, and the sender of the frames.
+/// The identity of a node, which its storage records as the owner of the log and its transport presents in handshakes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The cluster this node belongs to.
     pub cluster: ClusterName,
-    /// The node itself.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The engine that writes the log; another engine's log is refused.
+    /// The engine that writes the log. A storage rejects the log of another engine.
     pub engine: EngineName,
-    /// The attached store. Before the storage is attached it is [`StoreId::default`]; the storage reports its own in
+    /// The ID of the attached store, or [`StoreId::default`] before the storage is attached. The storage reports its ID in
     /// [`Recovered::store`](crate::Recovered::store).
     pub store: StoreId,
-    /// This run of the process.
+    /// The current run of the process.
     pub incarnation: Incarnation,
 }

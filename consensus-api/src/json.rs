@@ -16,10 +16,11 @@ use crate::record::BODY_BYTES_MAX;
 use crate::serde_snapshot::write_checked;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 
-/// Encodes a command, response, query or answer as JSON: `type Command = Json<Command>`. For a state, use `snapshot_with_serde!(json)`.
+/// A wrapper that encodes a command, response or query as JSON: `type Command = Json<Command>`. For a state, use
+/// `snapshot_with_serde!(json)`.
 ///
 /// JSON supports `serde_json::Value`, `untagged`, `tag`, `flatten`, `skip_serializing_if` and added fields with `default`. Each value is
-/// decoded again and compared with `==`. A value that would change is refused, such as NaN, `Some(None)`, or an `untagged` variant that
+/// decoded again and compared with `==`. A value that would change is rejected, such as NaN, `Some(None)`, or an `untagged` variant that
 /// decodes as an earlier variant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Json<T>(pub T);
@@ -29,7 +30,7 @@ fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<
     write_checked(value, (Schema::of::<T>(Format::Json), Format::Json), &mut io::sink(), &mut None)
 }
 
-/// The message for a value that did not come back. `error` is that of `serde_json`, if there is one.
+/// Returns the error message for a value that failed the round trip. `error` is the error of `serde_json`, if any.
 fn explain<T>(checked: Result<Option<Mismatch>, Stop>, error: Option<serde_json::Error>) -> String {
     let reason = match (checked, error) {
         (Err(stop), _) => stop.to_string(),
@@ -41,7 +42,7 @@ fn explain<T>(checked: Result<Option<Mismatch>, Stop>, error: Option<serde_json:
     refusal(type_name::<T>(), &reason)
 }
 
-/// Appends to a buffer, up to a length.
+/// A writer that appends to `out` and fails if `out` would grow beyond `end` bytes.
 struct Limited<'a> {
     out: &'a mut BytesMut,
     end: usize,
@@ -92,7 +93,7 @@ fn write<T: Serialize + DeserializeOwned + 'static>(state: T, out: &mut dyn Writ
     let refused = |error| refused(Ok(Some(mismatch)), error);
     let bytes = serde_json::to_vec(&state).map_err(|error| refused(Some(error)))?;
     let original = fingerprint(&state, Format::Json);
-    // The decoded copy takes the place of this copy in memory.
+    // Drop the original first, so that only 1 copy is in memory.
     drop(state);
     let decoded = serde_json::from_slice::<T>(&bytes).map_err(|error| refused(Some(error)))?;
     if fingerprint(&decoded, Format::Json) != original {

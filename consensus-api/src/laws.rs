@@ -1,14 +1,14 @@
-//! [`Invariants`]: an engine's invariants as asserts, counted.
+//! [`Invariants`]: asserts and counts an engine's invariants.
 
-/// Counts the laws that an [`Engine::check`](crate::Engine::check) has looked at.
+/// A counter of the invariants asserted so far, for implementing [`Engine::check`](crate::Engine::check).
 #[derive(Default, Debug)]
 pub struct Invariants(pub u64);
 
 impl Invariants {
-    /// Panics with this sentence unless the law holds.
+    /// Asserts an invariant and counts it.
     ///
     /// # Panics
-    /// That is what it is for.
+    /// Panics with `message` if `condition` is false.
     #[track_caller]
     pub fn hold(&mut self, law: bool, sentence: &str) {
         self.0 += 1;

@@ -1,20 +1,23 @@
-//! The vocabulary of quorate: the types and traits that a replicated state machine is made of. No runtime, no I/O.
+//! The core types and traits of quorate, a framework for replicated state machines. This crate has no runtime and does no I/O.
+//!
+//! Services depend on the `quorate` crate, which re-exports everything here. Depend on this crate directly to write a consensus engine, a
+//! log storage or a transport.
 //!
 //! # Overview
 //!
-//! A cluster of nodes agrees on a **log**: the same [entries](Entry) in the same order on every node. Each node applies its log to a
-//! [`StateMachine`], so all replicas go through the same states. An entry is *committed* once a quorum of nodes holds it durably. A
-//! committed entry is never lost and never changes.
+//! The nodes of a cluster agree on a **log**: the same [entries](Entry) in the same order on every node. Each node applies the log to its
+//! own copy of a [`StateMachine`], so all replicas go through the same states. An entry is *committed* once a quorum of nodes has stored
+//! it durably. A committed entry is never lost and never changes.
 //!
-//! A node is assembled from five parts. Each is a trait in a file of its own, with numbered promises:
+//! A node is assembled from 5 traits. Each trait documents its contract as numbered promises, which the conformance tests cite.
 //!
-//! | part | what it does | what you would implement it for |
+//! | trait | responsibility | implement it for |
 //! |---|---|---|
-//! | [`StateMachine`] | applies commands, takes snapshots | your service: **this one is yours** |
-//! | [`Engine`] | decides what is committed | another consensus protocol |
-//! | [`LogStorage`] (the easy form: [`SimpleLog`]) | keeps the log durably | your own disk format or database |
-//! | [`Transport`] | carries frames between nodes | your own network |
-//! | [`Clock`] | tells the time | simulation |
+//! | [`StateMachine`] | applies commands and takes snapshots | **your service**; most users implement only this trait |
+//! | [`Engine`] | decides which entries are committed | another consensus protocol |
+//! | [`LogStorage`], or the simpler [`SimpleLog`] | stores the log durably | your own disk format or database |
+//! | [`Transport`] | sends frames between nodes | your own network |
+//! | [`Clock`] | provides time and timers | simulation |
 //!
 //! ```text
 //!  propose, read ──► ┌──────── node ────────┐ ──► apply ──► StateMachine
@@ -24,31 +27,59 @@
 //!                    └──────────────────────┘
 //! ```
 //!
-//! The parts never see each other. The engine is pure: the `node` crate hands it [events](Event) and carries out the [effects](Effects)
-//! that it returns. The type of an effect says what it must wait for ([`After`]), so a vote cannot leave before it is on disk.
+//! The implementations never call each other. An engine is a pure (sans-I/O) state machine: the node passes [events](Event) to the engine
+//! and executes the resulting [effects](Effects). Each outgoing message names the write that it must wait for ([`After`]), so a vote cannot
+//! be sent before it is on disk.
 //!
-//! # What is promised to a user
+//! # Guarantees
 //!
-//! * A command whose client got an answer is committed. It survives any crash that leaves the disks of a quorum.
-//! * A command is applied at most once per proposal, at the same position on every node.
-//! * A linearizable read on any node sees every write that was answered before the read began.
-//! * Every request ends: with an answer, with an [`Error`] that says *it did not happen*, or with [`Error::OutcomeUnknown`].
-//! * A node that cannot keep these promises stops and reports the cause.
+//! * A command whose client received a response is committed. The command survives any crash that leaves the disks of a quorum intact.
+//! * A command is applied at most once per proposal, at the same log position on every node.
+//! * A linearizable read on any node sees every write that was acknowledged before the read began.
+//! * Every request ends with a response, with an [`Error`] that guarantees that the request had no effect, or with
+//!   [`Error::OutcomeUnknown`].
+//! * A node that cannot keep these guarantees stops and reports the cause.
 //!
-//! # Where things are
+//! # Terminology
 //!
-//! * Names and positions: [`NodeId`], [`ClusterName`], [`Identity`], [`Address`]; [`Index`], [`Generation`] (term or ballot),
-//!   [`ApplyContext`].
-//! * The log: [`Entry`], its byte form [`record`], [`ProposalId`], [`Payload`], [`SessionOp`].
-//! * Members: [`Membership`], [`quorum`].
-//! * What leaders do alike: [`ReadQueue`] answers reads without a write, [`Window`] limits what is in flight to a peer,
-//!   [`MembershipChange`] goes from a request to its answer, with [`CatchUp`] for new voters, [`Handover`] from a [`TransferRequest`] to
-//!   the next leader.
-//! * What engines know of their log: [`TrackedLog`].
-//! * Random timeouts: [`ElectionTimers`], [`Prng`]. The byte form of messages: [`Wire`].
-//! * Writes: [`Batch`], [`Op`], [`LogSummary`], [`SnapshotStorage`].
-//! * Many groups in one process: [`GroupId`], [`GroupStorage`].
-//! * Errors: [`StartError`], [`Error`], [`StorageError`]; an [`OptionError`] before anything starts.
+//! | term | meaning |
+//! |---|---|
+//! | [generation](Generation) | a Raft term together with its leader, or a Paxos ballot |
+//! | [membership](Membership) | the cluster configuration: voters and learners |
+//! | [store](StoreId) | the disk of a node, identified by a random ID |
+//! | [incarnation](Incarnation) | a single run of a node's process |
+//! | [log time](LogTime) | the wall-clock timestamp of an entry, equal on all replicas |
+//! | [lane](Lane) | the priority class of a message |
+//! | [group](GroupId), host | a consensus group with its own log; a process that runs replicas of many groups (multi-Raft) |
+//!
+//! # Index
+//!
+//! | subject | items |
+//! |---|---|
+//! | state machines | [`StateMachine`], [`ApplyContext`], [`Queryable`], [`Snapshot`], [`snapshot_with_serde!`], [`Payload`], [`Raw`] |
+//! | errors | [`Error`], [`StartError`], [`StorageError`], [`OptionError`] |
+//! | IDs and positions | [`NodeId`], [`ClusterName`], [`Identity`], [`Index`], [`Generation`] |
+//! | members | [`Membership`], [`quorum`] |
+//! | the log | [`Entry`], its encoding in [`record`], [`ProposalId`], [`SessionOp`], [`Batch`], [`Op`], [`LogSummary`] |
+//! | storage | [`LogStorage`], [`SimpleLog`], [`SnapshotStorage`], [`GroupStorage`] |
+//! | networking | [`Transport`], [`Frame`], [`Lane`], [`Address`] |
+//! | engines | [`Engine`], [`Event`], [`Effects`], [`Message`], [`Wire`], [`Invariants`] |
+//!
+//! Engines with a leader can be built from these parts:
+//!
+//! | part | purpose |
+//! |---|---|
+//! | [`ElectionTimers`], [`Prng`] | randomized election timeouts |
+//! | [`TrackedLog`] | the log's summary and durable index |
+//! | [`Window`] | flow control for the entries in flight to a peer |
+//! | [`ReadQueue`] | read index and lease reads |
+//! | [`MembershipChange`], [`CatchUp`] | membership changes, in which new voters first catch up as learners |
+//! | [`Handover`], [`TransferRequest`] | leadership transfer |
+//!
+//! # Features
+//!
+//! * `json` adds `Json<T>`, which encodes commands, responses and snapshots as JSON.
+//! * `protobuf` adds `Protobuf<T>`, which encodes `prost` messages.
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
@@ -131,7 +162,6 @@ pub use options::OptionError;
 pub use options::{Amount, check_amount};
 pub use payload::{Payload, PayloadError, Raw};
 pub use position::{ApplyContext, Generation, Index};
-/// The former name of [`Prng`].
 #[doc(hidden)]
 pub use prng::Prng as Dice;
 pub use prng::Prng;
@@ -149,7 +179,6 @@ pub use snapshot_storage::{
     IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
 };
 pub use state_machine::{Failure, Snapshot, StateMachine};
-/// The former name of [`UnhashedTime`].
 #[doc(hidden)]
 pub use time::UnhashedTime as Moment;
 pub use time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};

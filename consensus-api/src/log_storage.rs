@@ -1,4 +1,4 @@
-//! [`LogStorage`]: keeps the log.
+//! The [`LogStorage`] and [`LogReader`] traits, which write and read a node's durable log.
 
 use std::ops::Range;
 use std::task::{Context, Poll};
@@ -9,36 +9,36 @@ use crate::{
     Batch, Entry, Identity, Index, LogSummary, NoSnapshots, SnapshotStorage, StorageError, StoreId, WriteSeq,
 };
 
-/// What a storage found when it was attached.
+/// The result of [`LogStorage::attach`]: the state of the log after recovery.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Recovered {
-    /// The store's id, drawn when it was created.
+    /// The ID of the store, drawn at random when the log was created.
     pub store: StoreId,
-    /// The shape of the log.
+    /// The summary of the recovered log.
     pub outline: LogSummary,
-    /// This store replaced a damaged one of the same node. A cluster is never bootstrapped on it, and the node asks its cluster to
-    /// readmit it.
+    /// Whether this store replaced a corrupt store of the same node. If so, the node never bootstraps a cluster on the store, and requests
+    /// readmission from its cluster.
     #[doc(alias("quarantine", "replaced"))]
     pub is_substitute: bool,
-    /// What recovery repaired, for the operator; such as a torn tail that was cut.
+    /// Warnings for the operator about what recovery repaired, such as a truncated torn tail.
     pub notes: Vec<String>,
 }
 
-/// How much free space a log has.
+/// The level of free disk space that a log reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(alias("free space", "disk full", "quota"))]
 pub enum DiskSpace {
-    /// Enough for everything.
+    /// Enough space for all writes.
     Ample,
-    /// Enough for entries under way, but not for more: the node proposes nothing new.
+    /// Enough space only for the entries in flight. The node stops proposing.
     Scarce,
-    /// Enough only for hard state and compactions, for which every log must reserve room. The node also stops accepting entries of other
-    /// members: its votes, and the compactions that free space, would have to wait behind them.
+    /// Enough space only for hard state and compactions, for which every log must reserve space. The node also stops accepting entries from
+    /// other members, because its votes and the compactions that free space would queue behind those entries.
     Spent,
 }
 
 impl DiskSpace {
-    /// What an operator should know of a change.
+    /// Returns the operator's warning for the change from `before` to this level, if any.
     #[doc(hidden)]
     pub fn note_of_change(self, before: Self) -> Option<&'static str> {
         match self {
@@ -54,35 +54,36 @@ impl DiskSpace {
     }
 }
 
-/// A durable log: an ordered stream of [batches](Batch), and the entries that result from it.
+/// A durable write-ahead log, which receives an ordered stream of [batches](Batch) and stores the resulting entries.
 ///
-/// This is the form that a node drives: [`submit`](Self::submit) never waits. To write one plain async function instead, implement
-/// [`SimpleLog`](crate::SimpleLog) and wrap it in [`Simple`](crate::Simple).
+/// The trait is poll-based: [`submit`](Self::submit) never waits, and [`poll_durable`](Self::poll_durable) reports progress. To write plain
+/// async functions instead, implement [`SimpleLog`](crate::SimpleLog) and wrap it in [`Simple`](crate::Simple).
 ///
-/// What a storage promises:
-/// 1. **Atomic.** After a crash a batch is there completely or not at all. If it is there, so is every batch before it.
+/// # Contract
+///
+/// 1. **Atomic.** After a crash, a batch is either complete or absent. If a batch is present, every earlier batch is present too.
 /// 2. **Durable.** A batch that was reported durable survives any crash.
-/// 3. **Poisoned.** After a failed write or sync nothing more is reported durable and nothing is retried: every later call fails.
-/// 4. **Torn is not damaged.** A torn tail that was never acknowledged is cut and reported in [`Recovered::notes`], and the node starts.
-///    Damage to acknowledged data is refused, never truncated; the error names file, offset and indices.
-/// 5. **Attached.** A log of another cluster, node or engine is refused. Nothing is read or written before [`attach`](Self::attach),
-///    which is called once.
+/// 3. **Poisoned.** After a failed write or sync, nothing more is reported durable and nothing is retried. Every later call fails.
+/// 4. **A torn write is not corruption.** A torn tail that was never acknowledged is truncated and reported in [`Recovered::notes`], and the
+///    node starts. Corruption of acknowledged data is never truncated: it is an error that names the file, the offset and the indices.
+/// 5. **Attached.** The log of another cluster, node or engine is rejected. Nothing is read or written before
+///    [`attach`](Self::attach), which is called once.
 /// 6. **Ordered.** Batches take effect in the order of [`submit`](Self::submit), and are reported durable in that order.
-/// 7. **Holes.** An entry is put at its index, whether or not its neighbours exist. Only a truncation or a compaction removes entries.
-/// 8. **Compacted stays compacted.** A removed prefix never comes back.
+/// 7. **Holes.** An entry is stored at its index even if its neighbours are missing. Only truncation and compaction remove entries.
+/// 8. **Compacted stays compacted.** A compacted prefix never reappears.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a log storage",
     note = "give the builder one with `.storage(...)`: `FileLog`, `MemoryLog`, or `Simple` around a `SimpleLog` of your own"
 )]
 pub trait LogStorage: Send + 'static {
-    /// Reads what this storage holds.
+    /// The handle that reads entries from this log.
     type Reader: LogReader;
 
-    /// The name of the engine that wrote this log, if it is known before the log is opened. A node without a configured engine uses that
-    /// one. Called before [`attach`](Self::attach), if at all.
+    /// Returns the name of the engine that wrote this log, if the name is available without opening the log. A node without a configured
+    /// engine uses the named engine. Called before [`attach`](Self::attach), if at all.
     ///
     /// # Errors
-    /// [`StorageError`] when the storage cannot be read.
+    /// Returns [`StorageError`] if the storage cannot be read.
     fn engine(&self) -> Result<Option<String>, StorageError> {
         Ok(None)
     }
@@ -91,55 +92,57 @@ pub trait LogStorage: Send + 'static {
     /// [`engine`](Self::engine).
     ///
     /// # Errors
-    /// [`StorageError`] when the log belongs to another identity, is damaged, or cannot be read or created.
+    /// Returns [`StorageError`] if the log belongs to another identity, is corrupt, or cannot be read or created.
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError>;
 
-    /// Queues a batch for writing, without waiting. `seq` is the batch's number and grows from call to call. A batch that holds only
-    /// hints ([`Batch::is_lazy`]) may be delayed, and be reported durable together with a later one.
+    /// Queues a batch for writing, without waiting. The sequence number `seq` increases from call to call. A batch that holds only hints
+    /// ([`Batch::is_lazy`]) may be delayed, and reported durable together with a later batch.
     ///
     /// # Errors
-    /// [`StorageError::Poisoned`] after an earlier failure.
+    /// Returns [`StorageError::Poisoned`] after an earlier failure.
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError>;
 
-    /// The highest number up to which all submitted batches are durable. Ready when it has grown since the last call.
+    /// Polls for the highest sequence number up to which all batches are durable. Ready when the number has increased since the last call.
     ///
     /// # Errors
-    /// The failure of a write or a sync. It is final.
+    /// Returns the [`StorageError`] of a failed write or sync. The failure is permanent.
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>>;
 
-    /// The free space for more entries. A batch submitted without room keeps its place in the order. It is written and reported durable
-    /// as soon as there is room. A change of the answer wakes the task that polls [`poll_durable`](Self::poll_durable).
+    /// Returns the level of free disk space. A change of the level wakes the task that polls [`poll_durable`](Self::poll_durable).
     ///
-    /// A full disk that is reported in this way is no failure: promise 3 is about writes that have begun.
+    /// A batch that is submitted while the disk is full keeps its place in the order, and is written once space is available. A full disk
+    /// that is reported by this method is not a failure: promise 3 of the contract applies only to writes that have started.
     ///
-    /// The default is right for a storage in memory, and for one that fails when its disk is full.
+    /// The default returns [`DiskSpace::Ample`], which suits an in-memory storage, and a storage that fails when its disk is full.
     fn room(&self) -> DiskSpace {
         DiskSpace::Ample
     }
 
-    /// A reader. Cheap to make, and independent of the writer. Called after [`attach`](Self::attach).
+    /// Returns a reader that is independent of the writer. Must be cheap. Called after [`attach`](Self::attach).
     fn reader(&self) -> Self::Reader;
 
     #[doc(hidden)]
     #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}
 
-    /// The snapshots beside this log. Without snapshots the log is never compacted and grows for ever.
+    /// Returns the snapshot storage of this log. With the default, [`NoSnapshots`], the log is never compacted and grows without bound.
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
         Box::new(NoSnapshots)
     }
 }
 
-/// Reads entries while others are being written.
+/// A handle that reads log entries concurrently with writes.
 ///
-/// 1. A reader sees whole batches, and every batch that was reported durable before the call.
-/// 2. A reader does not wait for a write or a sync under way.
+/// # Contract
+///
+/// 1. A reader sees only whole batches, including every batch that was reported durable before the call.
+/// 2. A reader does not wait for a write or a sync in progress.
 #[async_trait]
 pub trait LogReader: Clone + Send + Sync + 'static {
-    /// The entries in `range`, in ascending order. Stops once their records reach `bytes_max`, but returns at least one entry if there is
-    /// any.
+    /// Reads the entries in `range`, in ascending order. Stops once their encoded size reaches `bytes_max`, but returns at least 1 entry if
+    /// the range has any.
     ///
     /// # Errors
-    /// [`StorageError`] when the disk fails or its data is damaged.
+    /// Returns [`StorageError`] if the disk fails or its data is corrupt.
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
 }

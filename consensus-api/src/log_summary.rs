@@ -1,4 +1,4 @@
-//! [`LogSummary`]: the content of a log without the payloads. Storage reports one at start; engines and nodes maintain one.
+//! [`LogSummary`]: the metadata of a log, without payloads. A storage reports a summary at startup; engines and nodes keep it up to date.
 
 use std::ops::Range;
 
@@ -10,29 +10,29 @@ use crate::{Entry, EntryKind, Generation, Index, Op, SnapshotMark};
 /// Consecutive entries with the same generation: `first ..= last`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Run {
-    /// The first of them.
+    /// The index of the first entry.
     pub first: Index,
-    /// The last of them.
+    /// The index of the last entry.
     pub last: Index,
-    /// The generation they share.
+    /// The generation of all entries in the run.
     pub generation: Generation,
 }
 
-/// The shape of a log: its bounds, the generation of each entry (as runs), its memberships, hard state and snapshot mark.
+/// The metadata of a log: its bounds, the generation of each entry (as [`Run`]s), its memberships, hard state and snapshot mark.
 ///
-/// Built by handing every operation of the log to [`replay`](Self::replay) in order. It takes a few dozen bytes per change of leadership,
-/// however long the log is.
+/// To build a summary, pass every operation of the log to [`replay`](Self::replay) in order. A summary takes a few dozen bytes per leader
+/// change, regardless of the length of the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct LogSummary {
     /// The newest hard state.
     pub hard_state: Option<Bytes>,
     /// The newest snapshot's mark.
     pub snapshot: Option<SnapshotMark>,
-    /// Entries up to and including this one were compacted.
+    /// The index of the last compacted entry.
     pub compacted: Index,
     /// The generation of the entry at `compacted`.
     pub compacted_generation: Generation,
-    /// The commit index when it was last written; a hint.
+    /// The commit index that was last persisted. Only a hint: the actual commit index may be higher.
     pub watermark: Index,
     /// The entries, in ascending order; a gap between runs is a hole in the log.
     runs: SmallVec<[Run; 1]>,
@@ -41,7 +41,7 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// Takes one operation into account.
+    /// Applies a log operation to the summary.
     pub fn replay(&mut self, op: &Op) {
         match op {
             Op::HardState(bytes) => self.hard_state = Some(bytes.clone()),
@@ -53,33 +53,33 @@ impl LogSummary {
         }
     }
 
-    /// The runs of entries, in ascending order.
+    /// Returns the runs of entries, in ascending order.
     pub fn runs(&self) -> &[Run] {
         &self.runs
     }
 
-    /// The membership entries, in ascending order.
+    /// Returns the membership entries, in ascending order.
     pub fn memberships(&self) -> &[Entry] {
         &self.memberships
     }
 
-    /// The last entry, or the last compacted one if none follows it.
+    /// Returns the index of the last entry, or of the last compacted entry if the log is empty.
     #[inline]
     pub fn last(&self) -> Index {
         self.runs.last().map_or(self.compacted, |run| run.last)
     }
 
-    /// The last entry that the newest snapshot covers.
+    /// Returns the last index that the newest snapshot covers, or 0 without a snapshot.
     pub fn snapshot_index(&self) -> Index {
         self.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)
     }
 
-    /// The generation of the entry at [`last`](Self::last).
+    /// Returns the generation of the entry at [`last`](Self::last).
     pub fn last_generation(&self) -> Generation {
         self.runs.last().map_or(self.compacted_generation, |run| run.generation)
     }
 
-    /// The generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
+    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
     #[inline]
     pub fn generation_at(&self, index: Index) -> Option<Generation> {
         // Most queries concern the newest entries.
@@ -93,7 +93,7 @@ impl LogSummary {
         run.first().filter(|run| run.first <= index).map(|run| run.generation)
     }
 
-    /// The first hole at or above `from`: the first index without an entry.
+    /// Returns the first index at or above `from` that has no entry.
     pub fn first_hole(&self, from: Index) -> Index {
         let mut hole = from;
         for run in &self.runs[self.runs.partition_point(|run| run.last < from)..] {
@@ -112,7 +112,7 @@ impl LogSummary {
             let is_last = self.last() < index;
             self.insert_range(Run { first: index, last: index, generation });
             if is_last && entry.kind != EntryKind::Membership {
-                return; // nearly always
+                return; // the common case
             }
             let at = self.memberships.partition_point(|old| old.index < index);
             if self.memberships.get(at).is_some_and(|old| old.index == index) {
@@ -124,7 +124,7 @@ impl LogSummary {
         }
     }
 
-    /// Puts entries that share a generation and are no memberships: like [`put`](Self::put) for each of them, in one step.
+    /// Records a run of entries, none of which is a membership entry. Equivalent to calling [`put`](Self::put) for each entry.
     pub fn put_run(&mut self, run: Run) {
         let first = run.first.max(self.compacted.next());
         if first <= run.last {
@@ -152,7 +152,7 @@ impl LogSummary {
         self.join(at);
     }
 
-    /// Joins the run at `at` with the previous one if it continues that one.
+    /// Merges the run at position `at` into the previous run, if the runs are adjacent and have the same generation.
     fn join(&mut self, at: usize) {
         if at == 0 || at >= self.runs.len() {
             return;

@@ -1,4 +1,4 @@
-//! [`Membership`]: the voters and learners, their addresses, and their disks.
+//! [`Membership`]: the voters and learners of a cluster, with their addresses and stores.
 
 use std::sync::Arc;
 
@@ -9,75 +9,75 @@ use crate::{Index, NodeId, StoreId, quorum};
 
 mod byte_form;
 
-/// The members of a cluster. Recorded in entries of kind [`EntryKind::Membership`](crate::EntryKind::Membership) and in snapshots.
+/// The cluster configuration: voters and learners. Stored in [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in snapshots.
 ///
-/// During a change [`outgoing`](Self::outgoing) holds the old voters. An engine uses them in one of two ways. Either the old and the new
-/// voters must both agree (joint consensus; Ongaro's thesis, section 4.3). Or the change takes effect at an index
-/// ([`effective_from`](Self::effective_from)), and the old voters decide about the entries before it.
+/// During a change, [`outgoing`](Self::outgoing) holds the old voters. An engine uses the old voters in either of 2 ways:
+/// * Joint consensus: a quorum needs a majority of both the old and the new voters (Ongaro's thesis, section 4.3).
+/// * Activation at an index: the old voters decide the entries before [`effective_from`](Self::effective_from).
 ///
-/// For each member it may also hold an **address**, which only the transport interprets, and the **store** that the member voted from. A
-/// member that returns with another store has forgotten its votes.
+/// For each member, a membership can also hold an **address**, which only the transport interprets, and the **store** on which the member
+/// persists its votes. A member that comes back with a different store has lost its votes.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Membership {
-    /// Shared, because every part of a node has a copy, and compares it with that of the engine.
+    /// The member sets. Shared, because every part of a node has a copy that it compares with the engine's membership.
     all: Arc<Members>,
-    /// The first entry that the outgoing voters do not decide about, if the change takes effect at an index.
+    /// The first index that the outgoing voters do not decide, if the change takes effect at an index.
     effective_from: Option<Index>,
 }
 
-/// One allocation for the usual three.
+/// The member sets and details. A cluster of 3 voters needs a single allocation.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 struct Members {
     voters: SmallVec<[NodeId; 3]>,
     outgoing: Box<[NodeId]>,
     learners: Box<[NodeId]>,
-    /// Of members with known details only, in ascending order. Shared, so that a comparison with a copy is fast.
+    /// The details of the members that have any, in ascending order of node ID.
     infos: SmallVec<[MemberInfo; 3]>,
 }
 
-/// What is known of one member.
+/// The address, store and promotion flag of a member.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct MemberInfo {
     node: NodeId,
-    /// Empty when unknown.
+    /// The member's address, or an empty string if unknown.
     address: Box<str>,
-    /// Zero when unknown.
+    /// The member's store, or 0 if unknown.
     store: StoreId,
-    /// Only ever true of a learner.
+    /// Whether the member is a learner that is promoted back to voter once it has caught up.
     returns: bool,
 }
 
-/// Separates a member's new address from the one it is about to leave. A version that does not know this separator fails to connect until
-/// the member has moved and the separator is gone.
+/// The separator between a member's new address and its current address during a move. A version that does not know the separator fails
+/// to connect until the member has moved and the separator is removed.
 const MOVES_FROM: char = '\u{1f}';
 
-/// The sets form no membership.
+/// The error for an invalid membership, or for bytes that do not encode a membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("not a membership: {0}")]
 pub struct MembershipError(&'static str);
 
 impl Membership {
-    /// The most members of one kind. Limits what a damaged count can allocate.
+    /// The maximum number of members in each set. Bounds the allocation that a corrupt count can cause.
     pub const MEMBERS_MAX: usize = 1024;
-    /// The longest address, in bytes.
+    /// The maximum length of an address, in bytes.
     pub const ADDRESS_BYTES_MAX: usize = 255;
-    /// The longest byte form.
+    /// The maximum size of an encoded membership, in bytes.
     pub const BYTES_MAX: usize =
         1 + 5 * 4 + 8 + 3 * Self::MEMBERS_MAX * (8 + 8 + 8 + 16 + 1 + Self::ADDRESS_BYTES_MAX);
 
-    /// A membership of voters only. Sorted and deduplicated.
+    /// Creates a membership that has only voters. The IDs are sorted and deduplicated.
     ///
     /// # Errors
-    /// [`MembershipError`] beyond [`MEMBERS_MAX`](Self::MEMBERS_MAX).
+    /// Returns a [`MembershipError`] if there are more than [`MEMBERS_MAX`](Self::MEMBERS_MAX) voters.
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Result<Self, MembershipError> {
         Self::new(voters, [], [])
     }
 
-    /// A membership from its three sets, each sorted and deduplicated. A learner that is also a voter counts as a voter. An outgoing
-    /// voter may also be a learner: it becomes one when the change ends.
+    /// Creates a membership from its 3 sets, each of which is sorted and deduplicated. A node in both `voters` and `learners` is a voter. An
+    /// outgoing voter may also be in `learners`, and then becomes a learner when the change ends.
     ///
     /// # Errors
-    /// [`MembershipError`] when a set exceeds [`MEMBERS_MAX`](Self::MEMBERS_MAX).
+    /// Returns [`MembershipError`] if a set exceeds [`MEMBERS_MAX`](Self::MEMBERS_MAX).
     pub fn new(
         voters: impl IntoIterator<Item = NodeId>,
         outgoing: impl IntoIterator<Item = NodeId>,
@@ -90,10 +90,10 @@ impl Membership {
         Ok(Self { all: Arc::new(all), effective_from: None })
     }
 
-    /// Sets the address of `node`; an empty one removes it.
+    /// Sets the address of `node`. An empty string removes the address.
     ///
     /// # Errors
-    /// [`MembershipError`] when the node is no member, or the address exceeds
+    /// Returns [`MembershipError`] if the node is no member, or the address exceeds
     /// [`ADDRESS_BYTES_MAX`](Self::ADDRESS_BYTES_MAX).
     pub fn with_address(mut self, node: NodeId, address: &str) -> Result<Self, MembershipError> {
         if address.len() > Self::ADDRESS_BYTES_MAX {
@@ -106,7 +106,7 @@ impl Membership {
     /// Sets the address that `node` is about to move to. `former` is its current address, empty if unknown.
     ///
     /// # Errors
-    /// [`MembershipError`] when the node is no member, or both addresses together are too long.
+    /// Returns [`MembershipError`] if the node is no member, or both addresses together are too long.
     pub fn with_move(self, node: NodeId, address: &str, former: &str) -> Result<Self, MembershipError> {
         self.with_address(node, &format!("{address}{MOVES_FROM}{former}"))
     }
@@ -114,16 +114,16 @@ impl Membership {
     /// Sets the store of `node`; [`StoreId::default`] removes it.
     ///
     /// # Errors
-    /// [`MembershipError`] when the node is no member.
+    /// Returns [`MembershipError`] if the node is no member.
     pub fn with_store(mut self, node: NodeId, store: StoreId) -> Result<Self, MembershipError> {
         self.describe(node, |info| info.store = store)?;
         Ok(self)
     }
 
-    /// Makes this voter a learner that [returns](Self::returns).
+    /// Demotes `voter` to a learner that is [promoted back](Self::returns) once it has caught up.
     ///
     /// # Errors
-    /// [`MembershipError`] when the node has no vote.
+    /// Returns a [`MembershipError`] if the node is not a voter.
     pub fn with_return_of(self, voter: NodeId) -> Result<Self, MembershipError> {
         if !self.all.voters.contains(&voter) {
             return Err(MembershipError("a node is to have a vote back that has none to lose"));
@@ -137,11 +137,11 @@ impl Membership {
         Ok(changed)
     }
 
-    /// Adds the details that `other` has of these members and this membership lacks.
+    /// Copies from `other` the member details (address, store, promotion flag) that this membership lacks.
     #[must_use]
     pub fn with_member_info_of(mut self, other: &Self) -> Self {
         for known in &other.all.infos {
-            // Skips nodes that are no members here.
+            // The error only means that the node is not a member here.
             let _ = self.describe(known.node, |info| {
                 if info.address.is_empty() {
                     info.address.clone_from(&known.address);
@@ -155,11 +155,10 @@ impl Membership {
         self
     }
 
-    /// For an engine whose changes take effect at an index: `outgoing` decide about the entries before `effective_from`, and these voters
-    /// about the rest.
+    /// Makes this membership take effect at an index: `outgoing` decide the entries before `effective_from`, and the voters decide the rest.
     ///
     /// # Errors
-    /// [`MembershipError`] beyond [`MEMBERS_MAX`](Self::MEMBERS_MAX).
+    /// Returns a [`MembershipError`] if `outgoing` has more than [`MEMBERS_MAX`](Self::MEMBERS_MAX) members.
     pub fn with_effect_from(
         mut self,
         outgoing: impl IntoIterator<Item = NodeId>,
@@ -170,7 +169,7 @@ impl Membership {
         Ok(self)
     }
 
-    /// Ends a change: removes the outgoing voters.
+    /// Removes the outgoing voters, which ends a change.
     #[must_use]
     pub fn without_outgoing(mut self) -> Self {
         let Members { voters, outgoing, learners, infos } = Arc::make_mut(&mut self.all);
@@ -179,8 +178,8 @@ impl Membership {
         self
     }
 
-    /// The first entry that these voters decide about, if the outgoing ones decide about those before. `None` if both must agree, and if
-    /// there are no outgoing voters.
+    /// Returns the first index that the new voters decide, for a change that takes effect at an index. Returns `None` under joint consensus,
+    /// and if there are no outgoing voters.
     pub const fn effective_from(&self) -> Option<Index> {
         self.effective_from
     }
@@ -214,72 +213,73 @@ impl Membership {
         Some(&self.all.infos[at])
     }
 
-    /// The address of `node`, if known.
+    /// Returns the address of `node`, if known.
     pub fn address(&self, node: NodeId) -> Option<&str> {
         let address = self.info(node)?.address.split(MOVES_FROM).next();
         address.filter(|address| !address.is_empty())
     }
 
-    /// The address of `node` before its announced move to [`address`](Self::address), until the move is confirmed. Empty if it was
-    /// unknown.
+    /// Returns the previous address of `node` while its move to [`address`](Self::address) is unconfirmed. The string is empty if the previous
+    /// address was unknown.
     pub fn moves_from(&self, node: NodeId) -> Option<&str> {
         self.info(node)?.address.split_once(MOVES_FROM).map(|(_, former)| former)
     }
 
-    /// The store that `node` voted from, if known.
+    /// Returns the store on which `node` persists its votes, if known.
     pub fn store(&self, node: NodeId) -> Option<StoreId> {
         self.info(node).map(|known| known.store).filter(|store| *store != StoreId::default())
     }
 
-    /// Whether `node` is a learner that lost its vote together with its disk, and gets it back once it holds the whole log again.
+    /// Returns whether `node` was demoted to learner because it lost its disk, and is promoted back once it holds the whole log again.
     pub fn returns(&self, node: NodeId) -> bool {
         self.info(node).is_some_and(|known| known.returns)
     }
 
-    /// The voters, in ascending order.
+    /// Returns the voters, in ascending order.
     pub fn voters(&self) -> &[NodeId] {
         &self.all.voters
     }
 
-    /// During a change: the voters before it. Otherwise empty.
+    /// Returns the voters from before the current change. The slice is empty if no change is in progress.
     pub fn outgoing(&self) -> &[NodeId] {
         &self.all.outgoing
     }
 
-    /// The members that receive the log but do not vote. During a change also the voters that it turns into learners.
+    /// Returns the members that receive the log but do not vote. During a change, includes the outgoing voters that become learners.
     pub fn learners(&self) -> &[NodeId] {
         &self.all.learners
     }
 
-    /// Whether a change is under way.
+    /// Returns whether a change is in progress.
     pub fn is_joint(&self) -> bool {
         !self.all.outgoing.is_empty()
     }
 
-    /// Whether `node` has a vote, in the old set or the new.
+    /// Returns whether `node` is a voter or an outgoing voter.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.all.voters.contains(&node) || self.all.outgoing.contains(&node)
     }
 
-    /// Whether `node` is a member.
+    /// Returns whether `node` is a member.
     pub fn contains(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.all.learners.contains(&node)
     }
 
-    /// All members, each once: voters, then outgoing voters, then learners.
+    /// Returns each member once: first the voters, then the outgoing voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         let leaving = self.all.outgoing.iter().filter(|node| !self.all.voters.contains(node));
         let learning = self.all.learners.iter().filter(|node| !self.all.outgoing.contains(node));
         self.all.voters.iter().chain(leaving).chain(learning).copied()
     }
 
-    /// Whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
+    /// Returns whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
     pub fn quorum_holds(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
         quorum::majority_holds(&self.all.voters, &mut holds)
             && (self.all.outgoing.is_empty() || quorum::majority_holds(&self.all.outgoing, holds))
     }
 
-    /// The largest value that a quorum has reached. `None` without voters. `scratch` is working space.
+    /// Returns the largest value that a quorum has reached, such as a match index, or `None` without voters. `reached` returns each member's
+    /// value. `scratch` is a reusable buffer.
     pub fn quorum_reached<V: Ord + Copy>(
         &self,
         scratch: &mut Vec<V>,
@@ -292,14 +292,14 @@ impl Membership {
         Some(incoming.min(quorum::majority_reached(&self.all.outgoing, scratch, reached)?))
     }
 
-    /// Whether one is an unchanged clone of the other. Unlike `==`, it reads none of the members.
+    /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method compares no members.
     #[doc(hidden)]
     #[inline]
     pub fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.all, &other.all) && self.effective_from == other.effective_from
     }
 
-    /// Whether both have the same voters, outgoing voters and learners, regardless of details.
+    /// Returns whether both memberships have the same voters, outgoing voters and learners. Addresses and stores are ignored.
     pub fn has_same_members(&self, other: &Self) -> bool {
         (&self.all.voters, &self.all.outgoing, &self.all.learners)
             == (&other.all.voters, &other.all.outgoing, &other.all.learners)

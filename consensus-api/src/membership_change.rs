@@ -1,7 +1,7 @@
-//! [`MembershipChange`]: the change of membership that a leader carries out, from the request to its answer (Ongaro's thesis, chapter 4).
+//! [`MembershipChange`]: the leader's side of a membership change, from request to response (Ongaro's thesis, chapter 4).
 //!
-//! New voters catch up first, as learners. Then the requested membership is written, and once it is in force the request is answered. Each
-//! engine decides when a step may follow, and through which entries voters change.
+//! New voters first catch up as learners. The leader then appends the target membership, and responds once that membership is active.
+//! Each engine decides when the next step may start, and which entries change the voters.
 
 use std::time::Duration;
 
@@ -9,40 +9,42 @@ use crate::{
     CatchUp, Effects, Generation, Index, Membership, NodeId, Outcome, ProposalId, Refusal, Time, Timing,
 };
 
-/// The change that a member carries out as leader.
+/// The state of the membership change that a leader is executing, if any (Ongaro's thesis, chapter 4).
+///
+/// New voters first [catch up](CatchUp) as learners. The leader then appends the target membership, and responds once it is active.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct MembershipChange {
     under_way: Option<Box<Change>>,
-    /// The request for the change that removed this leader. It is answered once this member has stepped down: an operator may then shut it
-    /// down, so another member has to lead by then.
+    /// The request that removed this leader. The response waits until the leader has stepped down, because the operator may then shut
+    /// the node down.
     removal: Option<ProposalId>,
 }
 
-/// A change under way.
+/// A membership change in progress.
 #[derive(Clone, Hash, Debug)]
 struct Change {
     request: ProposalId,
     /// The requested membership.
     target: Membership,
-    /// New voters, which catch up first. `None` once the requested membership is written.
+    /// The progress of the new voters. `None` once the target membership is appended.
     catch_up: Option<CatchUp>,
 }
 
 const IS_UNDER_WAY: &str = "another change of membership is under way; ask again when it is done";
 
 impl MembershipChange {
-    /// Refused, because another change is under way that may take long.
+    /// The rejection while another change is in progress that may take long.
     pub const UNDER_WAY: Refusal = Refusal::Invalid(IS_UNDER_WAY);
-    /// Delayed until another change is done, in a moment.
+    /// The temporary rejection while another change is about to complete. The node retries the request.
     pub const ENDING: Refusal = Refusal::NotYet(IS_UNDER_WAY);
-    /// Refused, because the engine itself decides how long the former voters have a say.
+    /// The rejection of a target with outgoing voters. The engine itself decides how long the old voters take part.
     pub const OUTGOING: Refusal =
         Refusal::Invalid("a membership is asked for without outgoing voters; the leader knows them");
 
-    /// Checks a requested membership by itself.
+    /// Validates a target membership, independently of the current membership.
     ///
     /// # Errors
-    /// [`Refusal::Invalid`] if it has no voters, or names outgoing ones.
+    /// Returns [`Refusal::Invalid`] if `target` has no voters, or has outgoing voters.
     pub fn check_target(target: &Membership) -> Result<(), Refusal> {
         if target.voters().is_empty() {
             let problem = "a cluster without voters could never decide anything again; name at least one";
@@ -51,23 +53,25 @@ impl MembershipChange {
         if target.is_joint() { Err(Self::OUTGOING) } else { Ok(()) }
     }
 
-    /// Whether a change is under way.
+    /// Returns whether a change is in progress.
     pub const fn is_under_way(&self) -> bool {
         self.under_way.is_some()
     }
 
-    /// Whether the requested membership is written, and the request not answered.
+    /// Returns whether the target membership is appended and the request is still pending.
     pub fn is_written(&self) -> bool {
         self.under_way.as_ref().is_some_and(|change| change.catch_up.is_none())
     }
 
-    /// Whether a change is under way that may take long: one of the voters. Others, such as that of an address, are done in a moment.
+    /// Returns whether the change in progress alters the voters, which may take long. Other changes, such as of an address, finish quickly.
     pub fn changes_voters(&self, current: &Membership) -> bool {
         self.under_way.as_ref().is_some_and(|change| change.target.voters() != current.voters())
     }
 
-    /// An operator asks the leader of this generation for another membership, or is refused. Answers at once if there is nothing to do.
-    /// Returns the membership in which new voters catch up, if that is to be written. The log ends at `last`.
+    /// Handles a request to change the membership from `current` to `target`. Completes the request immediately if they are equal.
+    ///
+    /// `leader` is the leader's generation, or the reason to reject the request. `last` is the last index of the log. Returns the membership
+    /// that adds the new voters as learners, if the engine must append such a membership.
     pub fn on_request<M>(
         &mut self,
         (request, target): (ProposalId, Membership),
@@ -99,7 +103,7 @@ impl MembershipChange {
         grown
     }
 
-    /// As [`CatchUp::find_late`], for the new voters of the change under way.
+    /// Calls [`CatchUp::find_late`] for the new voters of the change in progress. Returns `None` outside of the catch-up phase.
     pub fn find_late(
         &mut self,
         at: (Time, Index),
@@ -110,8 +114,10 @@ impl MembershipChange {
         self.under_way.as_mut()?.catch_up.as_mut()?.find_late(at, limits, leader, progress)
     }
 
-    /// Everything written for this change is committed, and in force if `is_settled`: takes the next step. Returns the membership to write,
-    /// if there is one, and the request that it belongs to. `late` is a new voter that did not catch up in time: then the change is undone.
+    /// Advances the change. Call this method when all entries appended for the change are committed.
+    ///
+    /// `is_settled` states whether those entries are also in effect. `late` is a new voter that failed to catch up, which rolls the change
+    /// back. Returns the next membership to append, if any, with the ID of its request.
     pub fn next_step<M>(
         &mut self,
         late: Option<NodeId>,
@@ -145,13 +151,15 @@ impl MembershipChange {
         }
     }
 
-    /// This leader has written the last step of a change, perhaps one that an earlier leader began.
+    /// Records that this leader has appended the last entry of a change, which an earlier leader may have started.
     pub fn resume(&mut self, request: ProposalId, target: Membership) {
         self.under_way = Some(Box::new(Change { request, target, catch_up: None }));
     }
 
-    /// This member lost leadership. The outcome of a change under way is unknown. But if its entries name the request, and a later leader
-    /// completes it (`is_resumed`), it is not answered once its membership is written.
+    /// Handles the loss of leadership, which ends a change in progress with [`Outcome::Unknown`].
+    ///
+    /// `is_resumed` states that the engine's entries carry the request ID and a later leader completes the change. In that case, a request
+    /// whose target membership is already appended gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
         let Self { under_way, removal } = std::mem::take(self);
         let ends = under_way.filter(|change| !is_resumed || change.catch_up.is_some());
@@ -182,7 +190,7 @@ mod tests {
     }
 
     impl Leader {
-        /// It is asked for this membership, and writes what comes first.
+        /// Creates a leader that has accepted a request for `target` and appended the first membership, if any.
         fn asked_for(target: &Membership) -> Self {
             let (change, current) = (MembershipChange::default(), members(&[1, 2, 3], &[]));
             let mut leader = Self { change, current, effects: Effects::new() };
@@ -195,7 +203,7 @@ mod tests {
             leader
         }
 
-        /// Takes the next step, and writes what follows from it.
+        /// Calls `next_step`, and makes the returned membership current.
         fn step(&mut self, late: Option<NodeId>, is_settled: bool) -> Option<ProposalId> {
             let (request, next) =
                 self.change.next_step(late, is_settled, (LEADER, &self.current), &mut self.effects)?;

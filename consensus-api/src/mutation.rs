@@ -1,11 +1,11 @@
-//! Seeded bugs that test the tests: places where production code can be made to fail on purpose.
+//! Seeded bugs for mutation testing: places where production code can be made faulty on purpose, to prove that the tests notice.
 //!
-//! Such a place is a line of its own, `if mutated("raft/ack-before-sync")`, that readers can skip. Without the feature `mutations`, which no
-//! crate enables by default, [`mutated`] is the constant `false` and the place compiles to nothing. With it, one bug at a time is switched on
-//! at run time: for the thread by `mutate`, or for the whole process by the variable `QUORATE_MUTATION`. docs/dev/seeded-bugs.md lists all
-//! bugs, and the tests that catch each.
+//! Each place is a line of its own, such as `if mutated("raft/ack-before-sync")`, which readers can skip. Without the feature `mutations`,
+//! which no crate enables by default, [`mutated`] is the constant `false` and the place compiles to nothing. With the feature, 1 bug at a
+//! time is enabled at run time: for a thread by `mutate`, or for the process by the environment variable `QUORATE_MUTATION`.
+//! `docs/dev/seeded-bugs.md` lists all bugs, and the tests that catch each.
 
-/// Whether the bug of this name is switched on.
+/// Returns whether the named bug is enabled, which is never the case without the feature `mutations`.
 #[cfg(not(feature = "mutations"))]
 #[inline(always)]
 #[allow(clippy::inline_always)] // it must compile to nothing
@@ -13,7 +13,7 @@ pub const fn mutated(_: &str) -> bool {
     false
 }
 
-/// Whether the bug of this name is switched on.
+/// Returns whether the bug `name` is enabled.
 #[cfg(feature = "mutations")]
 pub fn mutated(name: &str) -> bool {
     switches::of_thread().or_else(switches::of_process).is_some_and(|on| on == name)
@@ -31,7 +31,7 @@ mod switches {
         static ON: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
-    /// Switches one bug on for this thread, or all off.
+    /// Enables the bug `name` for this thread. `None` clears the thread's setting.
     pub fn mutate(name: Option<&'static str>) {
         ON.set(name);
     }

@@ -1,5 +1,5 @@
-//! [`options!`](crate::options) declares a type of options, with the default and the range of each in one place. [`OptionError`] refuses
-//! a value outside of its range.
+//! The [`options!`](crate::options) macro, which declares a configuration struct with the default and the valid range of each option, and
+//! [`OptionError`].
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::{Error, StartError, TransportError};
 
-/// An option has a harmful value, or one that contradicts the others. Nothing was started.
+/// The error for an option that is out of range or conflicts with another option. Nothing was started.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the option {option} {problem}")]
 #[non_exhaustive]
@@ -22,7 +22,7 @@ pub struct OptionError {
 }
 
 impl OptionError {
-    /// `problem` is the rest of a sentence that begins with the option's name: its value, and what it must be.
+    /// Creates an error. `problem` continues the sentence "the option `option` ..." with the actual value and the allowed values.
     pub fn new(option: &'static str, problem: impl Into<String>) -> Self {
         Self { option, problem: problem.into() }
     }
@@ -46,10 +46,10 @@ impl From<OptionError> for Error {
     }
 }
 
-/// At most this many different messages are kept for [`StartError::Options`].
+/// The maximum number of distinct messages that [`intern`] leaks.
 const KEPT_MAX: usize = 1000;
 
-/// [`StartError::Options`] takes only `&'static str`. Each message is leaked once, however often a start fails with the same value.
+/// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct message is leaked only once.
 fn kept(problem: String) -> &'static str {
     static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,16 +64,16 @@ fn kept(problem: String) -> &'static str {
     problem
 }
 
-/// A value with a range: counts, bytes and durations. A duration is counted in nanoseconds.
+/// An option value that can be range-checked: a count, a size in bytes, or a duration in nanoseconds.
 #[doc(hidden)]
 pub trait Amount: Sized {
-    /// The value of this amount, or the nearest there is.
+    /// Converts `amount` to a value, saturating at the type's maximum.
     fn of(amount: u128) -> Self;
 
-    /// The amount; `None` if no value is set.
+    /// Returns the value as a number, or `None` if no value is set.
     fn amount(&self) -> Option<u128>;
 
-    /// The value as people read it.
+    /// Formats the value for an error message.
     fn shown(&self) -> String;
 }
 
@@ -128,7 +128,7 @@ impl<T: Amount> Amount for Option<T> {
     }
 }
 
-/// Refuses a value outside of its range. `words` describe the range and the default.
+/// Returns an error if `value` is outside of `range`. `words` describes the range and the default.
 #[doc(hidden)]
 pub fn check_amount<T: Amount>(
     option: &'static str,
@@ -142,33 +142,33 @@ pub fn check_amount<T: Amount>(
     Err(OptionError::new(option, format!("is {}; it may be {words}", value.shown())))
 }
 
-/// Declares a type of options. Each option has a description, a default, and a range of harmless values. The macro makes of them the
-/// field, a setter of the same name, `Default`, `check`, and a sentence about range and default in the documentation.
+/// Declares a configuration struct. Each option has a description, a default and a valid range. From these, the macro generates the field,
+/// a setter of the same name, `Default`, `check`, and a sentence about range and default in the documentation.
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// quorate_consensus_api::options! {
-///     /// What can be set for a cache.
+///     /// The configuration of a cache.
 ///     #[derive(Clone, Debug)]
 ///     pub struct CacheConfig {
-///         /// How long an entry is kept.
+///         /// The maximum age of an entry.
 ///         age_max: Duration = [90 s] in [1 s ..= 24 h],
-///         /// Memory that all entries take together.
+///         /// The maximum total size of all entries.
 ///         bytes_max: u64 = [2 GiB] in [1 KiB ..],
-///         /// How full it may become before it is swept.
+///         /// The fill level at which entries are evicted.
 ///         sweep_at_percent: Option<u8> = [None] in [1 ..= 100],
-///         /// Whether it outlives a restart.
-///         lasts: bool = [false] in [any],
-///         /// What it is called in the log.
+///         /// Whether the cache survives a restart.
+///         persistent: bool = [false] in [any],
+///         /// The name of the cache in log lines.
 ///         name: String = [String::from("cache")] in [any],
 ///     }
-///     fits Self::is_worth_it;
+///     fits Self::check_combination;
 /// }
 ///
 /// impl CacheConfig {
-///     /// What concerns several options at once. Without such a rule, the line `fits` is left out.
-///     fn is_worth_it(&self) -> Result<(), quorate_consensus_api::OptionError> {
+///     /// Checks rules that involve several options. Omit the `fits` line if there are none.
+///     fn check_combination(&self) -> Result<(), quorate_consensus_api::OptionError> {
 ///         Ok(())
 ///     }
 /// }
@@ -237,11 +237,10 @@ macro_rules! options {
                 }
             )*)?
 
-            /// Checks each option against its range, and then the options against each other. Every constructor that takes these options
-            /// calls it.
+            /// Checks each option against its range, and then the options against each other. Constructors that take these options call this method.
             ///
             /// # Errors
-            /// [`OptionError`]($crate::OptionError) names the option, its value, and what it may be.
+            /// Returns an [`OptionError`]($crate::OptionError) that names the option, its value and the allowed values.
             pub fn check(&self) -> Result<(), $crate::OptionError> {
                 $($crate::option_check!(self $option $default $range);)*
                 $($fits(self)?;)?
@@ -262,8 +261,8 @@ macro_rules! options {
     };
 }
 
-/// The options of a released struct that users write out field by field, so that no field can be added: the defaults are those of the
-/// struct with all options, and it can be converted.
+/// Implements `Default` for a released options struct, and its conversion into the full configuration struct `$name`, which provides the
+/// defaults. Users construct the released struct field by field, so no field can be added to it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! released_options {
@@ -331,7 +330,7 @@ macro_rules! option_range {
     };
 }
 
-/// The range and the default as text.
+/// Expands to a string that describes an option's range and default.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! option_words {

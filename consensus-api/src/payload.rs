@@ -1,4 +1,4 @@
-//! [`Payload`]: the byte form of commands and answers. Any serde type is one; [`Raw`] is for users with their own encoding.
+//! The [`Payload`] trait, which encodes commands and responses, with implementations for serde types and for [`Raw`] bytes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -16,36 +16,37 @@ use crate::encoding::schema::Schema;
 use crate::encoding::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
 
-/// A value that travels through the log as bytes.
+/// A command, response or query that can be encoded as bytes.
 ///
-/// Implemented for every type that serde can write and read back (in the `postcard` format), and for [`Raw`]. There is nothing to
-/// implement by hand: a type with its own encoding travels as [`Raw`]. The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
+/// You do not need to implement this trait. It is implemented forevery type that is `Serialize + DeserializeOwned`, with the `postcard`
+/// format. Use [`Raw`] for your own encoding. The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
 ///
-/// A value that would decode as another value is refused, for example with `skip_serializing_if` or after a skipped variant.
+/// Encoding rejects a value that would decode as a different value, for example because of `skip_serializing_if` or a skipped variant.
 ///
-/// The bytes may come from a client. So a recursive type must limit its nesting depth: a value nested deeper than the stack allows
+/// The bytes may come from a client, so a recursive type must limit its nesting depth. A value that is nested deeper than the stack allows
 /// crashes every node that decodes it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot travel through the log",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it, or use `Raw` and encode it yourself"
 )]
 pub trait Payload: Sized + Send + 'static {
-    /// Appends the value's bytes, at most 64 MiB: the capacity of an entry.
+    /// Appends the encoded value to `out`. The limit is 64 MiB, the capacity of an entry.
     ///
     /// # Errors
-    /// [`PayloadError`] when the value has no byte form, would decode as another value, or takes more; the caller then discards what was appended.
+    /// Returns a [`PayloadError`] if the value cannot be encoded, would decode as a different value, or exceeds the limit. The caller then
+    /// discards the appended bytes.
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError>;
 
-    /// Reads the value back from exactly these bytes.
+    /// Decodes a value that takes up all of `bytes`.
     ///
     /// # Errors
-    /// [`PayloadError`] when the bytes are no such value.
+    /// Returns a [`PayloadError`] if `bytes` is not a valid encoding.
     fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
 
     /// Encodes the value and checks that it decodes again. [`Raw`] returns its bytes without a copy.
     ///
     /// # Errors
-    /// [`PayloadError`] when the value has no byte form, or one that does not decode again.
+    /// Returns a [`PayloadError`] if the value cannot be encoded, or its encoding does not decode.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
         // Taken out of the thread-local, because `encode` is the user's code and may call this function again.
         let mut buffer = ENCODED.take();
@@ -68,24 +69,24 @@ pub trait Payload: Sized + Send + 'static {
         Self::decode(self.into_bytes()?)
     }
 
-    /// The grammar of the byte form, by which members check that they can read each other's commands; unknown by default.
+    /// Returns the schema of the encoding, by which members check that they can decode each other's commands. Unknown by default.
     #[doc(hidden)]
     fn form() -> PayloadSchema {
         PayloadSchema::default()
     }
 }
 
-/// The size of the buffers that values are encoded into.
+/// The capacity of a new encoding buffer, in bytes.
 const ENCODED_BYTES: usize = 32 << 10;
-/// A buffer with less room left is replaced.
+/// The remaining capacity, in bytes, below which the encoding buffer is replaced.
 const ENCODED_BYTES_MIN: usize = 1 << 10;
 
 thread_local! {
-    /// Values are encoded into this buffer, so that a small one needs no allocation of its own.
+    /// The buffer that values are encoded into, so that a small value needs no allocation of its own.
     static ENCODED: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
-/// A value that could not be encoded or decoded.
+/// The error for a value that could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct PayloadError(pub String);
@@ -124,7 +125,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     }
 }
 
-/// Decodes the bytes of a value, and refuses them with this explanation unless the result equals the value.
+/// Decodes `bytes` and compares the result with `value`. If they differ, returns an error that explains `mismatch`.
 #[cold]
 fn decode_equal<T: Serialize + DeserializeOwned>(
     value: &T,
@@ -153,7 +154,7 @@ pub(crate) fn too_large() -> PayloadError {
     PayloadError(format!("it takes more than {BODY_BYTES_MAX} bytes"))
 }
 
-/// Appends what postcard writes, up to a limit: an answer may be a thousand times as long as its command.
+/// A postcard output that appends to `out` up to `end` bytes. The limit matters because a response may be 1,000 times as large as its command.
 struct Appender<'a> {
     out: &'a mut BytesMut,
     end: usize,
@@ -181,10 +182,9 @@ impl Flavor for Appender<'_> {
     }
 }
 
-/// Raw bytes, for users with their own encoding: they reach the state machine without a copy.
+/// A payload of raw bytes, for users with their own encoding. The bytes reach the state machine without a copy.
 ///
-/// Until the command is proposed it keeps the whole buffer that its bytes belong to in memory. So copy a few bytes out of a large buffer
-/// first.
+/// Until the command is proposed, it keeps the whole underlying buffer in memory. Copy a small slice out of a large buffer first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Raw(pub Bytes);
 

@@ -1,13 +1,13 @@
-//! [`Prng`]: a seeded generator of random numbers, for engines, which have no randomness of their own.
+//! [`Prng`]: the seeded random number generator, which is an engine's only source of randomness.
 
 use std::time::Duration;
 
 use crate::NodeId;
 
-/// Pseudo-random numbers from a seed. An engine draws its timeouts from them, so that candidates do not collide for ever. Equal seeds
-/// give equal numbers, so a run can be repeated exactly. Good enough to spread timeouts, but not for secrets.
+/// A seeded pseudo-random number generator for election timeouts. Not suitable for secrets.
 ///
-/// The field is the state. (SplitMix64; Steele, Lea, Flood 2014, figure 15.)
+/// Equal seeds give equal numbers, so a run can be replayed exactly. The algorithm is SplitMix64 (Steele, Lea, Flood 2014, figure 15), and
+/// the field is its state.
 ///
 /// ```
 /// use quorate_consensus_api::{Prng, NodeId};
@@ -20,23 +20,23 @@ use crate::NodeId;
 pub struct Prng(pub u64);
 
 impl Prng {
-    /// The generator of a node. The node's number is mixed in, so that nodes with equal seeds do not draw equal timeouts for ever.
+    /// Creates the generator of `node`. The node ID is mixed into the seed, so that nodes with equal seeds draw different timeouts.
     pub const fn of(seed: u64, node: NodeId) -> Self {
         Self(seed ^ scramble(node.0))
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub const fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         scramble(self.0)
     }
 
-    /// A number below `end`; 0 when `end` is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub const fn below(&mut self, end: u64) -> u64 {
         if end == 0 { 0 } else { self.roll() % end }
     }
 
-    /// A duration between the two, both included.
+    /// Returns a random duration in `min ..= max`.
     pub fn between(&mut self, min: Duration, max: Duration) -> Duration {
         let spread = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX);
         min + Duration::from_nanos(self.below(spread.saturating_add(1)))

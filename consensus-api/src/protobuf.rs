@@ -11,10 +11,10 @@ use crate::payload::too_large;
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 
-/// Encodes a `prost` message as a command, response, query or answer: `type Command = Protobuf<Command>`. For a state, use
+/// A wrapper that encodes a `prost` message as a command, response or query: `type Command = Protobuf<Command>`. For a state, use
 /// `snapshot_with_serde!(protobuf)`.
 ///
-/// A message that does not decode again is refused: `prost` decodes at most 100 nested messages. `prost` omits a float field that equals
+/// A message that does not decode again is rejected: `prost` decodes at most 100 nested messages. `prost` omits a float field that equals
 /// 0, so -0.0 arrives as 0.0 unless the field is optional.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Protobuf<T>(pub T);
@@ -41,7 +41,7 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
 
 fn write<T: Message + Default>(state: T, out: &mut dyn Write) -> io::Result<()> {
     let bytes = Bytes::from(state.encode_to_vec());
-    // The decoded copy takes the place of this copy in memory.
+    // Drop the original first, so that only 1 copy is in memory.
     drop(state);
     T::decode(bytes.clone()).map_err(|error| io::Error::other(explain::<T>(&error)))?;
     out.write_all(&bytes)

@@ -1,22 +1,22 @@
-//! [`Queryable`]: queries as values, for clients in other processes.
+//! The [`Queryable`] trait: read-only queries as values, for clients in other processes.
 
 use crate::{Payload, StateMachine};
 
-/// A state machine that answers queries in byte form. A client in the same process reads the state with a closure; a remote client can
-/// only send a value.
+/// A state machine that serves encoded queries. A client in the same process reads the state with a closure, but a remote client can only
+/// send a value.
 ///
-/// A query changes nothing. It runs on the current state, at the read level that the client chose. A state machine without queries sets
+/// A query is read-only. It runs on the current state, at the read level that the client chose. A state machine without queries sets
 /// `type Query = ();`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` answers no queries",
     note = "implement `Queryable` for it: a query, an answer, and `query`; or let both be `()`"
 )]
 pub trait Queryable: StateMachine {
-    /// What clients ask.
+    /// The type of the queries that clients send.
     type Query: Payload;
-    /// What they receive.
+    /// The type of the response to a query.
     type Answer: Payload;
 
-    /// Answers the query.
+    /// Evaluates `query` against the current state.
     fn query(&self, query: Self::Query) -> Self::Answer;
 }

@@ -1,12 +1,11 @@
 //! Quorum arithmetic, as pure functions over small sets of nodes.
 //!
-//! Any two quorums of one configuration share a node; every promise of this library depends on that. The property tests check it for all
-//! sizes.
+//! Any 2 quorums of a configuration intersect. Every guarantee of this library depends on that property.
 
 use crate::NodeId;
 use crate::mutation::mutated;
 
-/// The size of a majority of `members`: more than half. Without members there is no majority, so the answer is an unreachable 1.
+/// Returns the size of a majority of `members`: more than half. For 0 members the result is 1, which can never be reached.
 pub const fn majority(members: usize) -> usize {
     members / 2 + 1
 }
@@ -18,15 +17,15 @@ fn needed(members: usize) -> usize {
     majority(members)
 }
 
-/// Whether `holds` is true of a majority of `members`. Each member counts once. Never true of an empty set.
+/// Returns whether `holds` is true for a majority of `members`. Always `false` for an empty set.
 pub fn majority_holds(members: &[NodeId], mut holds: impl FnMut(NodeId) -> bool) -> bool {
     members.iter().filter(|member| holds(**member)).count() >= needed(members.len())
 }
 
-/// The largest value that a majority of `members` has reached; `reached` gives each member's value. `None` for an empty set.
+/// Returns the largest value that a majority of `members` has reached, or `None` for an empty set. `reached` returns each member's value.
+/// `scratch` is a reusable buffer.
 ///
-/// In descending order, a majority has reached the value at position `majority - 1`. For four members that is the third largest, not the
-/// second.
+/// The result is at position `majority - 1` in descending order. For 4 members that is the third largest value, not the second largest.
 pub fn majority_reached<V: Ord + Copy>(
     members: &[NodeId],
     scratch: &mut Vec<V>,
@@ -43,8 +42,8 @@ pub fn majority_reached<V: Ord + Copy>(
     scratch.get(needed(members.len()) - 1).copied()
 }
 
-/// Whether flexible quorums of these sizes always intersect: any `first` and any `second` of the `members` share one. (Howard, Malkhi,
-/// Spiegelman 2016, "Flexible Paxos", section 3.)
+/// Returns whether flexible quorums always intersect: whether every `first` of the `members` share a member with every `second` of them
+/// (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section 3).
 pub const fn intersect(members: usize, first: usize, second: usize) -> bool {
     first >= 1 && second >= 1 && first <= members && second <= members && first + second > members
 }

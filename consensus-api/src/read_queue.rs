@@ -1,7 +1,6 @@
-//! [`ReadQueue`]: the linearizable reads that a leader has not answered yet, and the proof that it still led when they began (Ongaro's
-//! thesis, section 6.4).
+//! [`ReadQueue`]: a leader's pending linearizable reads, for the read index protocol and leases (Ongaro's thesis, section 6.4).
 //!
-//! Each engine decides which quorum must answer. How the answers are distinguished, and which reads they confirm, is common to all.
+//! Each engine decides which quorum must respond. This module has the shared rules for which reads a response confirms.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,19 +8,19 @@ use std::time::Duration;
 use crate::mutation::mutated;
 use crate::{Effects, Index, ReadId, Refusal, Time, UnhashedTime};
 
-/// Numbers the reads of one leadership. A message carries the newest number and its answer echoes it, so an answer confirms exactly the
-/// reads that began before the message left.
+/// A sequence number for the reads of a leader's term. A message carries the newest number and its response echoes the number, so a
+/// response confirms exactly the reads that began before the message was sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadRound(pub u64);
 
-/// The reads that a leader has not answered yet.
+/// A leader's pending linearizable reads, which wait for a quorum to confirm the leadership (read index; Ongaro's thesis, section 6.4).
 ///
-/// Each read gets a number, and every message to a peer carries the newest one. A peer that echoes a read's number, or a later one,
-/// answers a message that left after the read began: so it still followed this leader then. One round of echoes from a quorum confirms
-/// all reads that were waiting when it began. The next round starts when it is complete.
+/// Each read gets a [`ReadRound`] number, and every message to a peer carries the newest number. A peer that echoes a read's number, or a
+/// higher number, still followed this leader after the read began. A round of echoes from a quorum confirms all reads that were pending
+/// when the round began. The next round starts when the previous round is complete.
 ///
-/// A number is never reused within a leadership, and the engine must ignore echoes from other leaderships. So a late or repeated echo
-/// confirms no wrong read (etcd-io/raft#397).
+/// A leader never reuses a number within its term, and the engine must ignore echoes from other terms. A delayed or duplicated echo
+/// therefore cannot confirm a later read (etcd-io/raft#397).
 #[derive(Clone, Hash, Default, Debug)]
 pub struct ReadQueue {
     newest: ReadRound,
@@ -34,7 +33,7 @@ pub struct ReadQueue {
     begun: VecDeque<(ReadRound, UnhashedTime)>,
 }
 
-/// A read that is not answered yet.
+/// A pending read.
 #[derive(Clone, Copy, Hash, Debug)]
 struct Waiting {
     id: ReadId,
@@ -44,17 +43,17 @@ struct Waiting {
 }
 
 impl ReadQueue {
-    /// The newest number given out: the one for messages that leave now.
+    /// Returns the newest number, which outgoing messages must carry.
     pub const fn newest(&self) -> ReadRound {
         self.newest
     }
 
-    /// Whether all reads are answered.
+    /// Returns whether no read is pending.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Adds a read that must see everything up to `index`: the commit index, and the log that the leader found when it was elected.
+    /// Adds a read with the read index `index`, which must cover the commit index and the log that the leader had when it was elected.
     pub fn push(&mut self, id: ReadId, index: Index) {
         self.newest.0 += 1;
         if mutated("reads/number-used-twice") {
@@ -63,8 +62,8 @@ impl ReadQueue {
         self.waiting.push_back(Waiting { id, round: self.newest, index });
     }
 
-    /// Begins a round at this time. An echo of it proves that its sender followed no other leader until then. Rounds older than `memory`
-    /// no longer prove a lease.
+    /// Starts a heartbeat round for the lease at `now`. An echo of the round proves that the peer followed no other leader until `now`.
+    /// Rounds older than `max_age` are dropped, and no longer prove a lease.
     pub fn begin_round(&mut self, now: Time, memory: Duration) {
         self.newest.0 += 1;
         self.begun.push_back((self.newest, UnhashedTime(now)));
@@ -73,30 +72,31 @@ impl ReadQueue {
         }
     }
 
-    /// The start of the newest round that a quorum has echoed.
+    /// Returns the start time of the newest lease round at or below `echoed`, the number that a quorum has echoed.
     pub fn round_began(&self, echoed: ReadRound) -> Option<Time> {
         self.begun.iter().rev().find(|(round, _)| *round <= echoed).map(|(_, at)| at.0)
     }
 
-    /// Whether a quorum that has echoed this number proves a lease: the round *began* so lately that it still refuses to elect another leader
-    /// (section 6.4.1). Measured from when the round began, and by the time of this very step, a pause of this process only makes the lease
-    /// older.
+    /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects other
+    /// candidates (Ongaro's thesis, section 6.4.1).
+    ///
+    /// The age is measured from the start of the round to the time of the current step, so a pause of this process only shortens the lease.
     pub fn proves_lease(&self, echoed: ReadRound, now: Time, lease: Duration) -> bool {
         self.round_began(echoed).is_some_and(|began| now.since(began) < lease)
     }
 
-    /// Whether the waiting reads need a new round of messages.
+    /// Returns whether the waiting reads need a new round of messages.
     pub fn is_round_due(&self) -> bool {
         let unconfirmed = self.waiting.back().is_some_and(|read| read.round > self.confirmed);
         unconfirmed && self.confirmed >= self.asked
     }
 
-    /// A quorum was sent this number or a later one.
+    /// Records that `round` or a higher number was sent to a quorum.
     pub fn was_asked(&mut self, round: ReadRound) {
         self.asked = self.asked.max(round);
     }
 
-    /// The set of voters has changed, and echoes of the old voters prove nothing about the new ones: all reads get new numbers.
+    /// Renumbers all pending reads after the voters have changed, because echoes of the old voters prove nothing about the new voters.
     pub fn begin_anew(&mut self, commit: Index) {
         for read in &mut self.waiting {
             self.newest.0 += 1;
@@ -104,7 +104,7 @@ impl ReadQueue {
         }
     }
 
-    /// A quorum has echoed this number. Answers the reads that it confirms, in order, as far as their read index is committed.
+    /// Records that a quorum has echoed `echoed`. Responds, in order, to the confirmed reads whose read index is at most `commit`.
     pub fn answer<M>(&mut self, echoed: ReadRound, commit: Index, effects: &mut Effects<M>) {
         self.confirmed = self.confirmed.max(echoed);
         while let Some(read) = self.waiting.front()
@@ -116,12 +116,12 @@ impl ReadQueue {
         }
     }
 
-    /// Refuses all reads, because this member no longer leads.
+    /// Rejects all pending reads, because this member is no longer the leader.
     pub fn refuse_all<M>(&mut self, effects: &mut Effects<M>) {
         effects.reads.extend(self.waiting.drain(..).map(|read| (read.id, Err(Refusal::NotLeader))));
     }
 
-    /// Panics unless the reads of a leader that answers with no index below `least` are sound. Returns the number of invariants checked.
+    /// Asserts the queue's invariants, including that no read index is below `least`. Returns the number of invariants checked.
     pub fn check(&self, least: Index) -> u64 {
         assert!(self.asked <= self.newest, "only reads that have begun are asked about");
         assert!(self.confirmed <= self.newest, "only reads that have begun are confirmed");
@@ -136,7 +136,7 @@ impl ReadQueue {
         laws
     }
 
-    /// Panics unless `after` may follow `before` within one leadership. Returns the number of invariants checked.
+    /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns the number of invariants checked.
     pub fn check_step(before: &Self, after: &Self) -> u64 {
         assert!(before.newest <= after.newest, "numbers of reads are never used twice");
         assert!(before.confirmed <= after.confirmed, "what is confirmed stays confirmed");

@@ -1,9 +1,9 @@
-//! The one byte form of an [`Entry`], shared by disk and wire.
+//! The encoding of an [`Entry`] as a *record*, used both on disk and on the wire.
 //!
 //! ```text
 //!  0  u32  length of the body
 //!  4  u32  checksum: CRC32C over bytes 32 .. 72 and the body
-//!  8  u64  generation, round        ┐ may be stamped again by an engine,
+//!  8  u64  generation, round        ┐ an engine may reassign these fields,
 //! 16  u64  generation, node         │ so outside the checksum; storage and
 //! 24  u64  index                    ┘ transport cover them with their own
 //! 32  u8   kind      33  u8  flags      34  u16  reserved, 0
@@ -25,43 +25,43 @@ pub mod run;
 
 use crate::{Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, ProposalId};
 
-/// The bytes before the body.
+/// The size of a record's header, in bytes.
 pub const HEADER_BYTES: usize = 72;
-/// Where the checksummed part of the header begins.
+/// The offset at which the checksummed part of the header begins.
 const FIXED_FROM: usize = 32;
-/// The largest body. A longer length in a header is damage, and is refused before anything is allocated.
+/// The maximum size of a body, in bytes. A larger length in a header is corruption, and is rejected before any allocation.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes are no record, or only a part of one.
+/// The error for bytes that are not a valid, complete record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The bytes end inside the record.
     #[error("the record is cut short: {have} of {need} bytes")]
     Short {
-        /// Bytes there.
+        /// The number of bytes available.
         have: usize,
-        /// Bytes needed.
+        /// The number of bytes needed.
         need: usize,
     },
     /// A length exceeds the limit.
     #[error("a record of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// The length stated.
+        /// The stated length, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// This version does not know the kind.
+    /// The entry kind is unknown to this version.
     #[error("unknown kind of entry {kind}: it was written by a newer version")]
     Kind {
-        /// The number found.
+        /// The value of the kind field.
         kind: u8,
     },
-    /// A reserved field is in use.
+    /// A reserved field is not 0.
     #[error("a reserved field is not zero: the record was written by a newer version")]
     Reserved,
-    /// The bytes were changed.
+    /// The checksum does not match.
     #[error("checksum {found:08x} instead of {stated:08x}")]
     Checksum {
         /// The checksum computed.
@@ -69,24 +69,24 @@ pub enum RecordError {
         /// The checksum in the header.
         stated: u32,
     },
-    /// The body holds fewer commands than the header says.
+    /// The body holds fewer commands than the header states.
     #[error("the body lacks {commands_missing} of its commands")]
     Body {
-        /// How many are missing.
+        /// The number of missing commands.
         commands_missing: u32,
     },
-    /// Consecutive entries do not match the description of their run.
+    /// A [`run`] of consecutive entries is malformed.
     #[error("entries that follow each other {0}")]
     Run(&'static str),
 }
 
-/// The checksum of an entry: over all that the proposing node fixed, so without generation and index.
+/// Computes the checksum of an entry, which covers all fields that the proposing node set. Generation and index are excluded.
 pub fn checksum(entry: &Entry) -> u32 {
     let header = header(entry);
     crc32c::crc32c_append(crc32c::crc32c(&header[FIXED_FROM..]), &entry.body)
 }
 
-/// The first [`HEADER_BYTES`] of an entry's record.
+/// Encodes the header of an entry's record.
 pub fn header(entry: &Entry) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     let mut out = &mut bytes[..];
@@ -105,16 +105,16 @@ pub fn header(entry: &Entry) -> [u8; HEADER_BYTES] {
     bytes
 }
 
-/// Appends the whole record.
+/// Appends the record of `entry` to `out`.
 pub fn encode(entry: &Entry, out: &mut impl BufMut) {
     out.put_slice(&header(entry));
     out.put_slice(&entry.body);
 }
 
-/// Takes one record off the front of `bytes`, sharing its body. On an error `bytes` is unchanged.
+/// Decodes a record from the front of `bytes` without copying its body. On an error, `bytes` is unchanged.
 ///
 /// # Errors
-/// [`RecordError`] says what is wrong. [`RecordError::Short`] may only mean that more bytes are to come.
+/// Returns a [`RecordError`] if the record is invalid. [`RecordError::Short`] may only mean that more bytes have yet to arrive.
 pub fn decode(bytes: &mut Bytes) -> Result<Entry, RecordError> {
     let (mut entry, body_len) = check(bytes)?;
     let end = HEADER_BYTES + body_len;
@@ -126,7 +126,7 @@ pub fn decode(bytes: &mut Bytes) -> Result<Entry, RecordError> {
 /// Like [`decode`], for a record whose header was stored elsewhere: `bytes` begins with the body.
 ///
 /// # Errors
-/// As [`decode`].
+/// Returns the same errors as [`decode`].
 pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<Entry, RecordError> {
     let (mut entry, body_len) = decode_header(header)?;
     if bytes.len() < body_len {
@@ -144,7 +144,7 @@ pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<E
 /// Checks the record at the front of `bytes` without copying. Returns the entry without its body, and the body's length.
 ///
 /// # Errors
-/// As [`decode`].
+/// Returns the same errors as [`decode`].
 #[inline]
 pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     let (entry, body_len) = decode_header(bytes)?;
@@ -159,7 +159,7 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     Ok((entry, body_len))
 }
 
-/// Whether `bytes` is one record with a correct checksum, even if this version cannot read its content.
+/// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let stated = bytes.get(4..8);
     bytes.len() >= HEADER_BYTES && stated == Some(&crc32c::crc32c(&bytes[FIXED_FROM..]).to_le_bytes())
@@ -169,7 +169,7 @@ pub fn is_whole(bytes: &[u8]) -> bool {
 /// body.
 ///
 /// # Errors
-/// [`RecordError::Short`], [`RecordError::TooLarge`], [`RecordError::Kind`] or [`RecordError::Reserved`].
+/// Returns [`RecordError::Short`], [`RecordError::TooLarge`], [`RecordError::Kind`] or [`RecordError::Reserved`].
 #[inline]
 pub fn decode_header(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     if bytes.len() < HEADER_BYTES {

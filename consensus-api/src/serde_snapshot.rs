@@ -1,4 +1,4 @@
-//! [`SerdeSnapshot`]: the snapshot of a serde type, written and read in pieces.
+//! Streaming snapshots of serde types: [`SerdeSnapshot`], [`SerdeForm`] and [`snapshot_with_serde!`](crate::snapshot_with_serde).
 
 mod checked;
 
@@ -16,7 +16,7 @@ pub use self::checked::StateFormat;
 pub(crate) use self::checked::write_checked;
 use crate::{Failure, Snapshot};
 
-/// The snapshot of a state machine that is `Clone` and a serde type: a clone of it. See
+/// A snapshot that holds a clone of a serde state machine, and writes it with postcard. See
 /// [`snapshot_with_serde!`](crate::snapshot_with_serde).
 #[derive(Clone, Debug)]
 pub struct SerdeSnapshot<S>(pub S);
@@ -37,7 +37,7 @@ fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()
 
 type Writer<S> = fn(S, &mut dyn Write) -> io::Result<()>;
 
-/// The snapshot of a state machine whose state has had several formats: a clone of it, and the format to write. See
+/// A snapshot that holds a clone of a state machine together with the format to write, for a state that has several formats. See
 /// [`snapshot_with_serde!`](crate::snapshot_with_serde).
 pub struct SerdeForm<S> {
     state: S,
@@ -46,12 +46,12 @@ pub struct SerdeForm<S> {
 }
 
 impl<S: Send + 'static> SerdeForm<S> {
-    /// This state, to be written as a `T`.
+    /// Creates a snapshot that converts `state` to `T` and writes the `T`.
     pub fn of<T: From<S> + Serialize + Send + 'static>(state: S) -> Self {
         Self::with_writer::<T>(state, |state, out| SerdeSnapshot(T::from(state)).write_to(out))
     }
 
-    /// This state, to be written by `write`, and to be compared as a `T`.
+    /// Creates a snapshot that is written by `write`, and whose canonical encoding is that of `T`.
     pub(crate) fn with_writer<T: From<S> + Serialize>(state: S, write: Writer<S>) -> Self {
         Self::new(state, write, |state, out| write_canonical(&T::from(state), out))
     }
@@ -78,11 +78,11 @@ impl<S: fmt::Debug> fmt::Debug for SerdeForm<S> {
 }
 
 impl<S: DeserializeOwned> SerdeSnapshot<S> {
-    /// Reads back what [`write_to`](Snapshot::write_to) wrote, in pieces: beside the state itself, memory holds at most its longest
-    /// string.
+    /// Decodes a state that [`write_to`](Snapshot::write_to) wrote. The input is streamed: besides the state, at most the state's longest
+    /// string is held in memory.
     ///
     /// # Errors
-    /// [`Failure`] when the bytes are no such value.
+    /// Returns a [`Failure`] if reading fails or the bytes are not a valid encoding of `S`.
     pub fn read_from(from: &mut dyn Read) -> Result<S, Failure> {
         let (lent, failed) = (Lent::default(), Cell::new(None));
         let source = Source { from: BufReader::new(from), piece: Vec::new(), lent: &lent, failed: &failed };
@@ -98,7 +98,7 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
     }
 }
 
-/// The reader of a snapshot.
+/// A postcard input that streams from a reader.
 struct Source<'de> {
     from: BufReader<&'de mut dyn Read>,
     /// The piece that was read last.
@@ -109,7 +109,7 @@ struct Source<'de> {
 }
 
 impl Source<'_> {
-    /// Reads a piece. Allocates no more memory than there are bytes, whatever length the input states.
+    /// Reads `len` bytes into `piece`. Allocates only for the bytes that exist, whatever length the input states.
     fn read(&mut self, len: usize) -> postcard::Result<()> {
         self.piece.clear();
         let read = self.from.by_ref().take(len as u64).read_to_end(&mut self.piece);
@@ -159,12 +159,12 @@ impl<'de> Flavor<'de> for Source<'de> {
     }
 }
 
-/// Buffers for types that ask the decoder for borrowed bytes: they live as long as the decoder.
+/// A linked list of buffers that live as long as the decoder, for types that deserialize from borrowed bytes.
 #[derive(Default)]
 struct Lent(OnceCell<(Box<[u8]>, Box<Lent>)>);
 
 impl Lent {
-    /// Stores the bytes and borrows them, together with the slot for the next ones. Called once per slot.
+    /// Stores `bytes` in this slot, and returns a reference to them and the next slot. Called once per slot.
     fn lend(&self, bytes: Box<[u8]>) -> (&[u8], &Self) {
         let (bytes, next) = self.0.get_or_init(|| (bytes, Box::default()));
         (bytes, next)
@@ -172,7 +172,7 @@ impl Lent {
 }
 
 impl Drop for Lent {
-    /// Iterative, because the list may be longer than the stack allows for recursion.
+    /// Drops the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         let mut next = self.0.take();
         while let Some((_, mut lent)) = next {
@@ -181,17 +181,25 @@ impl Drop for Lent {
     }
 }
 
-/// Inside an `impl StateMachine`: snapshots by cloning, written with serde. For types that are `Clone`, `Serialize` and `Deserialize`.
+/// Implements the snapshot items of a [`StateMachine`](crate::StateMachine) by cloning the state and serializing the clone.
 ///
-/// `snapshot_with_serde!(nonblocking)` also states that the state machine waits for nothing:
-/// [`may_block`](crate::StateMachine::may_block) is `false`. So it is faster.
+/// Use the macro inside `impl StateMachine`, for a type that is `Clone`, `Serialize` and `Deserialize`.
 ///
-/// `snapshot_with_serde!(json)` writes JSON, and `snapshot_with_serde!(protobuf)` writes a state that is a `prost` message. Each needs the
-/// Cargo feature of that name, and may follow `nonblocking,`. In a list of formats they are `Json<T>` and `Protobuf<T>`: a cluster changes
-/// to JSON with `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
+/// | invocation | effect |
+/// |---|---|
+/// | `snapshot_with_serde!()` | writes the state with postcard |
+/// | `snapshot_with_serde!(json)` | writes the state as JSON; needs the feature `json` |
+/// | `snapshot_with_serde!(protobuf)` | writes a state that is a `prost` message; needs the feature `protobuf` |
+/// | `snapshot_with_serde!(0 => Old, 1 => Self)` | writes the format of the version that the members agreed on |
+/// | `snapshot_with_serde!(nonblocking)` | also makes [`may_block`](crate::StateMachine::may_block) return `false`, which is faster |
 ///
-/// A state that has had other formats lists them, each with the version of the state machine since which it is written. The first is that
-/// of version 0, the last is `Self`. Each format converts from and to the state:
+/// `nonblocking,` may precede any of the other arguments.
+///
+/// # Changing the format
+///
+/// List each format of the state with the [state machine version](crate::StateMachine::machine_version) that introduced it. The first format
+/// is that of version 0, and the last format is `Self`. Each format must convert from and to the state. In a list, JSON and Protocol Buffers
+/// are `Json<T>` and `Protobuf<T>`: a cluster switches to JSON with `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
 ///
 /// ```
 /// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
@@ -257,12 +265,12 @@ macro_rules! snapshot_with_serde {
     (0 => $first:ty $(, $since:literal => $form:ty)* $(,)?) => {
         type Snapshot = $crate::SerdeForm<Self>;
 
-        /// In the newest format.
+        /// Takes a snapshot in the newest format.
         fn snapshot(&self) -> Self::Snapshot {
             <Self as $crate::StateMachine>::snapshot_at(self, u32::MAX)
         }
 
-        /// From the newest format.
+        /// Restores a snapshot in the newest format.
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {
             <Self as $crate::StateMachine>::restore_at(self, u32::MAX, from)
         }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApplyContext, Index, PayloadError};
 
-/// A client's session. Every replica derives the same ID from the entry that opened the session.
+/// The ID of a client session. Every replica derives the same ID from the entry that opened the session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct SessionId {
-    /// The entry that opened it.
+    /// The index of the entry that opened the session.
     pub index: Index,
-    /// Distinguishes the sessions of that entry. For a client's session it has 31 random bits, so that a restored or rebuilt cluster does not
-    /// give out the same ID again.
+    /// A value that distinguishes the sessions opened by the same entry. For a client's session it has 31 random bits, so that a restored or
+    /// rebuilt cluster does not reuse an ID.
     pub offset: u32,
 }
 
@@ -42,7 +42,7 @@ impl fmt::Debug for SessionId {
 pub enum SessionOp {
     /// Opens a session. No command follows.
     Open {
-        /// The session expires after this idle time, in milliseconds of log time.
+        /// The idle time after which the session expires, in milliseconds of log time.
         idle_max_ms: u64,
     },
     /// The command that follows is applied once, however often the client retries it.
@@ -51,21 +51,21 @@ pub enum SessionOp {
         session: SessionId,
         /// The command's number within the session; the client gives each number to one command.
         sequence: u64,
-        /// The client has the answers to all numbers below this one: the replicas forget them.
+        /// The sequence number below which the client has received all responses. The replicas discard those responses.
         acknowledged: u64,
     },
-    /// Ends a session and forgets its answers. No command follows.
+    /// Closes a session and discards its cached responses. No command follows.
     Close {
-        /// The session.
+        /// The session to close.
         session: SessionId,
     },
 }
 
 impl SessionOp {
-    /// The largest size of the byte form.
+    /// The maximum size of an encoded header, in bytes.
     pub const BYTES_MAX: usize = 1 + 12 + 16;
 
-    /// Appends the byte form.
+    /// Appends the encoded header to `out`: a tag byte, then the fields.
     ///
     /// ```text
     ///  1  idle_max_ms u64                                                     open
@@ -91,10 +91,10 @@ impl SessionOp {
         }
     }
 
-    /// Takes the byte form off the front of `from`; the rest is the command.
+    /// Decodes a header from the front of `from`. The remaining bytes are the command.
     ///
     /// # Errors
-    /// [`PayloadError`] when the bytes begin with no valid header.
+    /// Returns a [`PayloadError`] if the bytes do not begin with a valid header.
     pub fn decode(from: &mut Bytes) -> Result<Self, PayloadError> {
         let cut_short =
             |_: TryGetError| PayloadError("the session's part of a command is cut short".to_owned());

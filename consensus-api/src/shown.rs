@@ -1,4 +1,4 @@
-//! How ids, positions and times are shown: by `Display` to operators, and by `Debug` with a sign of what they are.
+//! `Display` and `Debug` for IDs, positions and times. `Display` is for operators; `Debug` adds a short marker of the type.
 
 use std::fmt::{Debug, Display, Formatter, Result};
 

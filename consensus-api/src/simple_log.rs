@@ -1,4 +1,4 @@
-//! [`SimpleLog`]: a log storage in three plain functions, and [`Simple`], which makes a [`LogStorage`] of it.
+//! [`SimpleLog`], a log storage trait with 3 plain functions, and [`Simple`], its adapter to [`LogStorage`].
 
 use std::fmt;
 use std::future::Future;
@@ -11,35 +11,37 @@ use async_trait::async_trait;
 
 use crate::{Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, StorageError, WriteSeq};
 
-/// The easy way to write a log storage: each call returns when its work is done.
+/// A simpler alternative to [`LogStorage`], in which each call returns when its work is done. Wrap an implementation in [`Simple`].
 ///
-/// The promises of [`LogStorage`] apply. For these functions they mean: `write` is durable when it returns, and atomic under a crash. It
-/// is called again only after the previous call returned, and never after an error. `read` may run at the same time, so all take `&self`.
+/// The contract of [`LogStorage`] applies: a batch is durable when `write` returns, and is atomic under a crash. `write` is called only
+/// after the previous call has returned, and never after an error. `read` may run concurrently with `write`, so both take `&self`.
 #[async_trait]
 pub trait SimpleLog: Send + Sync + 'static {
-    /// Recovers the log, or creates one for `identity`. May block. Refuses a log of another identity.
+    /// Recovers the log, or creates a log for `identity`. May block. Must reject the log of another identity.
     ///
     /// # Errors
-    /// As for [`LogStorage::attach`].
+    /// Returns the same errors as [`LogStorage::attach`].
     fn open(&mut self, identity: &Identity) -> Result<Recovered, StorageError>;
 
-    /// Writes a batch. Durable when it returns.
+    /// Writes a batch, and returns once the batch is durable.
     ///
     /// # Errors
-    /// The cause of the failure. It is final.
+    /// Returns the [`StorageError`] of a failed write or sync. The failure is permanent.
     async fn write(&self, batch: Batch) -> Result<(), StorageError>;
 
-    /// Reads entries, as [`LogReader::read`].
+    /// Reads the entries in `range`, like [`LogReader::read`].
     ///
     /// # Errors
-    /// As for [`LogReader::read`].
+    /// Returns the same errors as [`LogReader::read`].
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
 }
 
 type Writing = Pin<Box<dyn Future<Output = (WriteSeq, Result<(), StorageError>)> + Send>>;
 
-/// Makes a [`LogStorage`] of a [`SimpleLog`], without tasks or a runtime: polling for durability advances the write under way. Batches
-/// submitted meanwhile are merged into the next write, so a slower disk gets more into one sync.
+/// The adapter that implements [`LogStorage`] for a [`SimpleLog`].
+///
+/// The adapter needs no task or runtime, because [`poll_durable`](LogStorage::poll_durable) drives the write in progress. Batches that are
+/// submitted during a write are merged into the next write (group commit).
 pub struct Simple<S> {
     log: Arc<S>,
     queued: Option<(WriteSeq, Batch)>,
@@ -113,7 +115,7 @@ impl<S: SimpleLog> LogStorage for Simple<S> {
     }
 }
 
-/// Reads a [`SimpleLog`].
+/// The [`LogReader`] of a [`SimpleLog`].
 pub struct SimpleReader<S>(Arc<S>);
 
 impl<S> Clone for SimpleReader<S> {

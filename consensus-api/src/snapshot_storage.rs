@@ -1,4 +1,4 @@
-//! [`SnapshotStorage`]: keeps snapshots. They are written and read in chunks, never held in memory as a whole.
+//! The [`SnapshotStorage`] trait. Snapshots are written and read in chunks, and are never held in memory as a whole.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,48 +8,53 @@ use crate::{SnapshotMark, StorageError, StoreId};
 /// The largest chunk that is written to or read from a snapshot at once, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Identifies a snapshot that another node sends. Two equal deliveries bring the same bytes, because a disk holds one snapshot of each
-/// mark. The snapshots of two disks may differ in their bytes.
+/// The identity of a snapshot that another node sends.
+///
+/// Equal values denote the same bytes, because a store holds 1 snapshot per mark. Snapshots of the same mark from different stores may differ.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(alias("install snapshot", "transfer"))]
 pub struct IncomingSnapshot {
     /// The log prefix that the snapshot covers.
     pub mark: SnapshotMark,
-    /// The sender's disk.
+    /// The sender's store.
     pub store: StoreId,
     /// The length in bytes.
     pub len: u64,
 }
 
-/// Keeps snapshots: the newest finished one, and at most one unfinished per writer.
+/// The storage for a log's snapshots: the newest finished snapshot, and at most 1 unfinished snapshot per writer.
 ///
-/// 1. **All or nothing.** A snapshot exists, whole and durable, once [`finish`](SnapshotWriter::finish) has returned. A crash at any
-///    point before leaves the previous one.
-/// 2. **Newest wins.** [`latest`](Self::latest) is the finished snapshot with the highest index.
-/// 3. **Checked.** Damage is an error when it is read, never wrong bytes.
-/// 4. **Stable readers.** A newer snapshot does not invalidate a reader of the old one.
-/// 5. **Resumed unchanged.** What [`receive`](Self::receive) resumes is a prefix, possibly empty, of what was appended before to an equal
-///    delivery.
+/// # Contract
+///
+/// 1. **All or nothing.** A snapshot is complete and durable once [`finish`](SnapshotWriter::finish) has returned. A crash at any earlier point
+///    leaves the previous snapshot in place.
+/// 2. **Newest wins.** [`latest`](Self::latest) returns the finished snapshot with the highest index.
+/// 3. **Verified.** Reading corrupt data returns an error, never wrong bytes.
+/// 4. **Stable readers.** A newer snapshot does not invalidate the readers of an older snapshot.
+/// 5. **Resumed unchanged.** [`receive`](Self::receive) resumes with a prefix, possibly empty, of the bytes that were appended earlier for
+///    an equal [`IncomingSnapshot`].
 #[async_trait]
 pub trait SnapshotStorage: Send + Sync + 'static {
-    /// Whether snapshots can be kept at all.
+    /// Returns whether this storage can store snapshots.
     fn is_available(&self) -> bool {
         true
     }
 
-    /// Begins a snapshot. Dropping the writer abandons it.
+    /// Starts writing a snapshot. Dropping the writer abandons the snapshot.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be created.
+    /// Returns a [`StorageError`] if the snapshot cannot be created.
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Begins a snapshot that another node sends. Resumes it if an earlier writer of an equal delivery was dropped or ended with its
-    /// process; [`len`](SnapshotWriter::len) says how much of it exists. From one disk at most one snapshot is received at a time.
+    /// Starts writing a snapshot that another node sends. At most 1 snapshot per sending store is received at a time.
+    ///
+    /// If an earlier writer for an equal [`IncomingSnapshot`] was dropped or its process ended, the transfer resumes at the writer's
+    /// [`len`](SnapshotWriter::len).
     ///
     /// The default always starts from the beginning.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be created.
+    /// Returns a [`StorageError`] if the snapshot cannot be created.
     async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.begin(&delivery.mark).await
     }
@@ -57,56 +62,56 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     /// Opens the newest finished snapshot, if there is one.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be read.
+    /// Returns a [`StorageError`] if the snapshot cannot be read.
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError>;
 }
 
-/// An unfinished snapshot.
+/// The writer of an unfinished snapshot.
 #[async_trait]
 pub trait SnapshotWriter: Send {
-    /// Bytes written so far, including those from before a resumption.
+    /// Returns the number of bytes written, including the bytes from before a resumption.
     fn len(&self) -> u64;
 
-    /// Whether nothing has been written yet.
+    /// Returns whether nothing has been written yet.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds a chunk of at most [`SNAPSHOT_CHUNK_BYTES_MAX`].
+    /// Appends a chunk of at most [`SNAPSHOT_CHUNK_BYTES_MAX`] bytes.
     ///
     /// # Errors
-    /// [`StorageError`] when it cannot be written; the snapshot is then lost.
+    /// Returns a [`StorageError`] if the chunk cannot be written. The snapshot is then lost.
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError>;
 
-    /// Makes the snapshot durable and the newest one.
+    /// Makes the snapshot durable, and publishes it as the newest snapshot.
     ///
     /// # Errors
-    /// [`StorageError`] when that fails; the previous snapshot remains.
+    /// Returns a [`StorageError`] if the snapshot cannot be made durable. The previous snapshot remains.
     async fn finish(self: Box<Self>) -> Result<(), StorageError>;
 }
 
-/// A finished snapshot, open for reading.
+/// The reader of a finished snapshot.
 #[async_trait]
 pub trait SnapshotReader: Send + Sync {
-    /// The log prefix that it covers.
+    /// Returns the log prefix that the snapshot covers.
     fn mark(&self) -> &SnapshotMark;
 
-    /// Its length in bytes.
+    /// Returns the length of the snapshot, in bytes.
     fn len(&self) -> u64;
 
-    /// Whether it holds no bytes.
+    /// Returns whether the snapshot has 0 bytes.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes from `offset` on: at most `bytes_max`, and at least one unless `offset` is the end.
+    /// Reads at most `bytes_max` bytes at `offset`. Returns at least 1 byte, unless `offset` is the end of the snapshot.
     ///
     /// # Errors
-    /// [`StorageError`] when the disk fails or its data is damaged.
+    /// Returns [`StorageError`] if the disk fails or its data is corrupt.
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError>;
 }
 
-/// The snapshot storage of a log that has none.
+/// The [`SnapshotStorage`] of a log that does not support snapshots.
 #[derive(Clone, Copy, Debug)]
 pub struct NoSnapshots;
 

@@ -1,4 +1,4 @@
-//! [`StateMachine`]: the service that is replicated. The one trait that every user implements.
+//! The [`StateMachine`] trait, which every user implements for the replicated service, and [`Snapshot`].
 
 use std::io::{self, Read, Write};
 
@@ -6,33 +6,38 @@ use thiserror::Error;
 
 use crate::{ApplyContext, ClusterId, Index, Payload};
 
-/// A deterministic service: the same commands in the same order give the same state and the same answers, on every node and in every
-/// later replay of the log.
+/// The replicated service: a deterministic state machine that applies the commands of the log.
 ///
-/// What a state machine promises:
-/// 1. **Deterministic.** [`apply`](Self::apply) uses only the position, the command and its own state: no clock, no randomness, no
-///    environment, no hash order. Time is in [`ApplyContext::time`].
-/// 2. **Total.** Every command has an answer. A command that makes no sense gets an error *of the user's* inside
-///    [`Response`](Self::Response); the entry counts as applied.
-/// 3. **Restorable.** Restoring a snapshot gives the state it was taken from.
+/// The same commands in the same order must give the same state and the same responses, on every node and in every replay of the log. Most
+/// implementations need only `Command`, `Response`, [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde).
 ///
-/// A panic stops the node. So does a command that cannot be decoded: every node stops when it reaches that command, and again at every
-/// start, until it runs a version that can apply it.
+/// # Contract
+///
+/// 1. **Deterministic.** [`apply`](Self::apply) depends only on its arguments and the state. It uses no clock, randomness, environment or
+///    hash order. Take the time from [`ApplyContext::time`].
+/// 2. **Total.** Every command has a response. Report an invalid command as an error value inside [`Response`](Self::Response); the entry
+///    still counts as applied.
+/// 3. **Restorable.** Restoring a snapshot reproduces the state from which the snapshot was taken.
+///
+/// A panic stops the node. A command that cannot be decoded stops every node that reaches the command, again at every start, until the node
+/// runs a version that can apply the command.
 ///
 /// # Upgrades
 ///
-/// Members are upgraded one after the other, and the log and the newest snapshot stay. So a new version of a state machine reads what the
-/// old version wrote. It writes nothing that a member still to be upgraded cannot read:
-/// * It declares its version: [`machine_version`](Self::machine_version). The members agree on the lowest version that any of them runs.
-/// * New variants go **at the end** of the command's enum, also to add a field. [`version_needed`](Self::version_needed) says which
-///   version they need. Until the last member is upgraded, the node refuses them and names that member.
-/// * Nothing else about a command may change: not the order, number or type of its fields. Serde types use the `postcard` format, which
-///   records no names of fields or variants: `#[serde(default)]` does not help.
-/// * A state with a new format is written in the old one until all members can read the new one:
-///   [`snapshot_with_serde!`](crate::snapshot_with_serde), or [`snapshot_at`](Self::snapshot_at) and [`restore_at`](Self::restore_at).
-/// * A command whose effect changes does so from one log position on: [`version_agreed`](Self::version_agreed).
+/// In a rolling upgrade, the log and the newest snapshot remain. A new version must therefore read what the old version wrote, and must write
+/// nothing that the members with the old version cannot read:
+/// * Declare the version in [`machine_version`](Self::machine_version). The members agree on the lowest version that any member runs.
+/// * Add new variants **at the end** of the command enum, even if only to add a field, and return their version from
+///   [`version_needed`](Self::version_needed). Until the last member is upgraded, the node rejects such commands and names that member.
+/// * Change nothing else about a command: not the order, number or types of its fields. Serde types use the `postcard` format, which stores
+///   no field or variant names, so `#[serde(default)]` does not help.
+/// * Write the state in its old format until all members can read the new format, with
+///   [`snapshot_with_serde!`](crate::snapshot_with_serde), or with [`snapshot_at`](Self::snapshot_at) and [`restore_at`](Self::restore_at).
+/// * Change the effect of an existing command only after [`version_agreed`](Self::version_agreed), which marks a common log position.
 ///
-/// `docs/upgrading.md` describes all of it, rollbacks included.
+/// `docs/upgrading.md` has the details, including rollbacks.
+///
+/// # Examples
 ///
 /// ```
 /// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
@@ -58,40 +63,40 @@ use crate::{ApplyContext, ClusterId, Index, Payload};
     note = "implement `StateMachine` for it: a command, a response, `apply`, and `snapshot_with_serde!()`"
 )]
 pub trait StateMachine: Send + 'static {
-    /// What clients send.
+    /// The type of the commands that clients propose.
     type Command: Payload;
-    /// What clients receive as the answer.
+    /// The type of the response to a command.
     type Response: Payload;
     /// A point-in-time copy of the whole state.
     type Snapshot: Snapshot;
 
-    /// Applies one command.
+    /// Applies a committed command, and returns the response for the client.
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response;
 
-    /// A copy of the current state. Called on the apply path, so it should be cheap: a clone of shared or persistent structures, not a
-    /// serialisation.
+    /// Returns a point-in-time copy of the state. This method runs on the apply path and should be cheap: clone shared or persistent data
+    /// structures, and leave the serialization to [`Snapshot::write_to`].
     fn snapshot(&self) -> Self::Snapshot;
 
-    /// Replaces the state with that of a snapshot.
+    /// Replaces the state with the snapshot read from `from`.
     ///
     /// # Errors
-    /// [`Failure`] when the bytes are no snapshot; the node then stops.
+    /// Returns a [`Failure`] if the bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure>;
 
-    /// Like [`apply`](Self::apply), for state machines that can fail, such as those with a disk. A failure stops the node with its cause,
-    /// and the entry is not skipped. Implement it *instead of* `apply`, which the node then never calls.
+    /// Applies a command in a state machine that can fail, for example because it writes to disk. If you override this method, the node
+    /// never calls [`apply`](Self::apply). A failure stops the node with its cause, and the entry is not skipped.
     ///
     /// # Errors
-    /// [`Failure`] when the state machine can no longer apply commands.
+    /// Returns [`Failure`] if the state machine can no longer apply commands.
     fn try_apply(&mut self, at: ApplyContext, command: Self::Command) -> Result<Self::Response, Failure> {
         Ok(self.apply(at, command))
     }
 
-    /// Applies the commands of one entry in order and hands each answer to `reply`. For state machines that gain from batches, such as
-    /// one transaction per entry. By default each command goes to [`try_apply`](Self::try_apply).
+    /// Applies the commands of an entry in order, and passes each response to `reply`. Override this method to benefit from batching, for
+    /// example with 1 transaction per entry. The default calls [`try_apply`](Self::try_apply) for each command.
     ///
     /// # Errors
-    /// [`Failure`] as for [`try_apply`](Self::try_apply), or when an item of `commands` is one.
+    /// Returns a [`Failure`] if a command cannot be applied, or if `commands` yields a failure.
     fn apply_batch(
         &mut self,
         commands: impl Iterator<Item = Result<(ApplyContext, Self::Command), Failure>>,
@@ -104,107 +109,117 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// For a state machine that keeps its state on a disk of its own: the last entry whose effect is durable, [`Index::ZERO`] at first.
-    /// The node asks once, at its start. It does not apply entries up to there again, and does not restore a snapshot of them.
+    /// Returns the last index whose effect is durable, for a state machine that persists its own state; initially [`Index::ZERO`]. The
+    /// default, `None`, means that the state is in memory.
     ///
-    /// Such a state machine makes each entry durable as a whole, together with its index ([`apply_batch`](Self::apply_batch) gets exactly
-    /// one entry's commands). Its snapshots hold that index too. The node refuses client sessions, because their answers could not become
-    /// durable with the state.
+    /// The node calls this method once, at startup. The node neither reapplies the entries up to the index nor restores a snapshot of them.
+    ///
+    /// A persistent state machine must make each entry durable atomically, together with its index; [`apply_batch`](Self::apply_batch) gets the
+    /// commands of exactly 1 entry. Snapshots must include the index too. The node rejects client sessions, because their responses could not
+    /// be persisted with the state.
     #[doc(alias = "last_durable_index")]
     fn applied(&self) -> Option<Index> {
         None
     }
 
-    /// For a state machine that keeps its state on a disk of its own: the ID that [`set_cluster_id`](Self::set_cluster_id) stored last.
-    /// The node refuses to start if the ID differs from the ID of its log. By default there is none, and the node cannot recognize the data
-    /// of another cluster.
+    /// Returns the ID that [`set_cluster_id`](Self::set_cluster_id) stored last, for a state machine that persists its own state.
+    ///
+    /// The node fails to start if the ID differs from the ID in its log. With the default, `None`, the node cannot detect the data of
+    /// another cluster.
     fn cluster_id(&self) -> Option<ClusterId> {
         None
     }
 
-    /// For a state machine that keeps its state on a disk of its own: stores the ID of the cluster with the state. The node calls it before
-    /// it applies the cluster's first entry, and after a restore. `None` removes the ID: the state is about to begin a new cluster.
+    /// Stores the cluster ID with the state, for a state machine that persists its own state.
+    ///
+    /// The node calls this method before it applies the cluster's first entry, and after a restore. `None` removes the ID, because the state
+    /// is about to become the initial state of a new cluster.
     ///
     /// # Errors
-    /// [`Failure`] when the ID cannot be stored; the node then stops.
+    /// Returns [`Failure`] if the ID cannot be stored; the node then stops.
     fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
         let _ = id;
         Ok(())
     }
 
-    /// Whether [`apply`](Self::apply), or the closure of a read, may wait: for a lock, a channel, a disk, or a future. `true` by default: the
-    /// state machine then has a thread of its own. If they only compute, return `false`: the node applies commands on its own task while
-    /// that is quick, and answers few clients several times as fast. `snapshot_with_serde!(nonblocking)` does so.
+    /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a disk or a future.
     ///
-    /// On the node's task, code that waits for tokio panics or hangs. Elections happen if a rare command takes longer than the followers
-    /// wait for their leader: then return `true`. A state machine that begins with `false` is asked again after each batch of commands or
-    /// reads, so the answer may depend on the size of the state.
+    /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it only computes, as
+    /// `snapshot_with_serde!(nonblocking)` does. The node then applies commands inline on its own task for as long as applying is fast, which
+    /// serves a small number of clients several times as fast.
+    ///
+    /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts the election timeout causes an election.
+    /// Return `true` if even a rare command can take that long. If the first result is `false`, the node calls this method again after each
+    /// batch of commands or reads, so the result may depend on the size of the state.
     fn may_block(&self) -> bool {
         true
     }
 
-    /// The newest version of commands and state that this program knows; it must know all earlier ones too. 0 by default. The node asks
-    /// once, at its start.
+    /// Returns the newest version of commands and state that this program supports; 0 by default. The program must also support all earlier
+    /// versions. The node calls this method once, at startup.
     ///
-    /// The members agree on the lowest version that any of them runs. The agreed version rises once the last member is upgraded, and
-    /// never falls: the cluster then refuses a program of an earlier version.
+    /// The members agree on the lowest version that any member runs. The agreed version rises once the last member is upgraded, and never
+    /// falls: from then on the cluster rejects programs with an earlier version.
     fn machine_version(&self) -> u32 {
         0
     }
 
-    /// The version that every member must run to apply this command. 0 by default. The node refuses a command that needs more than the
+    /// Returns the version that every member must run to apply `command`; 0 by default. The node rejects a command that needs more than the
     /// agreed version, and names the member to upgrade first.
     fn version_needed(command: &Self::Command) -> u32 {
         let _ = command;
         0
     }
 
-    /// All members now run this version or a later one. Called at the same log position on every member, and again after a snapshot was
-    /// restored. Before the first call the version is 0. For a state machine that applies the *same* commands differently: it remembers
-    /// the number.
+    /// Notifies the state machine that all members run at least `version`. Before the first call, the agreed version is 0.
+    ///
+    /// The node calls this method at the same log position on every member, and again after restoring a snapshot. Store the version if a new
+    /// version applies *existing* commands differently.
     fn version_agreed(&mut self, version: u32) {
         let _ = version;
     }
 
-    /// Like [`snapshot`](Self::snapshot), in the format of `version`, which is the one that the members agreed on. For a state with a new
-    /// format; [`snapshot_with_serde!`](crate::snapshot_with_serde) does it for serde types.
+    /// Like [`snapshot`](Self::snapshot), but in the format of the agreed `version`. Override this method if the state's format has changed.
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it for serde types.
     fn snapshot_at(&self, version: u32) -> Self::Snapshot {
         let _ = version;
         self.snapshot()
     }
 
-    /// Like [`restore`](Self::restore), from what [`snapshot_at`](Self::snapshot_at) wrote for this version.
+    /// Like [`restore`](Self::restore), for a snapshot that [`snapshot_at`](Self::snapshot_at) wrote for `version`.
     ///
     /// # Errors
-    /// As [`restore`](Self::restore).
+    /// Returns the same errors as [`restore`](Self::restore).
     fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         let _ = version;
         self.restore(from)
     }
 
-    /// Restores a snapshot into an empty state machine to check that it is readable. The node does this for each new snapshot of up to
-    /// 8 MiB while the log still holds all entries; in debug builds and with `verify_snapshots`, for any size. It discards a snapshot
-    /// that fails, and reports the cause in its status.
+    /// Verifies a snapshot by restoring it into an empty state machine. The default verifies nothing.
     ///
-    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it. With a `restore` of your own it is
-    /// `Self::default().restore_at(version, from)`, or another way to make an empty state machine. By default it checks nothing.
+    /// The node verifies each new snapshot of up to 8 MiB before it compacts the log. In debug builds and with `verify_snapshots`, the node
+    /// verifies snapshots of any size. A snapshot that fails is discarded, and the cause appears in the node's status.
+    ///
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements this method. With your own `restore`, implement it as
+    /// `Self::default().restore_at(version, from)`, or create the empty state machine in another way.
     ///
     /// # Errors
-    /// As [`restore`](Self::restore).
+    /// Returns the same errors as [`restore`](Self::restore).
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         let _ = (version, from);
         Ok(())
     }
 
-    /// A digest of the whole state, for the comparison of replicas (an option of the node); `None` when there is none. Equal states must
-    /// give equal digests on every machine and version. Called on the apply path at intervals, so it should be cheap: updated with each
-    /// command rather than computed from the whole state.
+    /// Returns a digest of the whole state, or `None` by default. The node can be configured to compare the digests of replicas.
+    ///
+    /// Equal states must give equal digests on every machine and in every version. This method runs periodically on the apply path and should
+    /// be cheap: update the digest with each command instead of hashing the whole state.
     fn digest(&self) -> Option<u64> {
         None
     }
 }
 
-/// Why a state machine cannot continue. It stops the node; the process keeps running.
+/// An unrecoverable error of a state machine. A failure stops the node, but not the process.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct Failure(pub String);
@@ -215,23 +230,23 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// A point-in-time copy of a state machine's state, written out beside the apply path.
+/// A point-in-time copy of a state machine's state, which is serialized off the apply path.
 pub trait Snapshot: Send + 'static {
-    /// Writes it in the format that [`StateMachine::restore`] reads. May take long: it runs on a thread of its own.
+    /// Writes the snapshot in the format that [`StateMachine::restore`] reads. Runs on a separate thread, so it may take long.
     ///
     /// # Errors
-    /// Whatever the writer reports.
+    /// Returns any error of `out`.
     fn write_to(self, out: &mut dyn Write) -> io::Result<()>;
 
-    /// Writes bytes that are equal for equal states and differ for different states. The initial members of a cluster compare a digest of
-    /// these bytes. Nothing reads them back.
+    /// Writes a canonical encoding: bytes that are equal for equal states and differ for different states. The initial members of a cluster
+    /// compare a digest of these bytes, which are never decoded.
     ///
     /// The default is [`write_to`](Self::write_to). Implement this method if equal states can have different snapshots, for example because
     /// a snapshot has hash order or a creation time. [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it, and ignores the
     /// order within maps and hash sets.
     ///
     /// # Errors
-    /// Whatever the writer reports.
+    /// Returns any error of `out`.
     fn write_canonical(self, out: &mut dyn Write) -> io::Result<()>
     where
         Self: Sized,

@@ -6,17 +6,17 @@ use std::ops::{Add, Sub};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// A moment on a monotonic clock, in nanoseconds since an arbitrary start. Meaningless to another process.
+/// An instant on a monotonic clock, in nanoseconds since an arbitrary start. Meaningless in another process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(pub u64);
 
 impl Time {
     /// The clock's arbitrary start.
     pub const ZERO: Self = Self(0);
-    /// Later than any real moment; it means never.
+    /// An instant later than any real time, used for "never".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The time since `earlier`; zero if `earlier` is not earlier.
+    /// Returns the time elapsed since `earlier`, or 0 if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -36,7 +36,7 @@ impl Sub<Duration> for Time {
     }
 }
 
-/// A [`Time`] that is left out of fingerprints: two states of an engine that differ only here are the same protocol state.
+/// A [`Time`] that [`Hash`] ignores, so that engine states that differ only in timestamps have the same fingerprint.
 #[derive(Clone, Copy, Debug)]
 pub struct UnhashedTime(pub Time);
 
@@ -44,8 +44,10 @@ impl Hash for UnhashedTime {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// A moment in the log, in milliseconds since the Unix epoch: the wall-clock time of a majority when the entry was placed. Each node
-/// reads it as a running maximum. It is for expiry and the like, and proves nothing about the order of events outside the log.
+/// The timestamp of a log entry, in milliseconds since the Unix epoch: the wall-clock time of a majority when the entry was appended.
+///
+/// Each node takes the running maximum, so log time never decreases. Use log time for expiry and similar purposes. It proves nothing about
+/// the order of events outside the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogTime(pub u64);
 
@@ -53,7 +55,7 @@ impl LogTime {
     /// The start of the Unix epoch.
     pub const ZERO: Self = Self(0);
 
-    /// Milliseconds since `earlier`; 0 if `earlier` is not earlier.
+    /// Returns the milliseconds elapsed since `earlier`, or 0 if `earlier` is later.
     pub const fn millis_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -63,37 +65,38 @@ impl LogTime {
 /// Distributed Systems*, "Clock-Bound Wait".
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WallInterval {
-    /// The true time is not before this.
+    /// The lower bound of the true time.
     pub earliest: LogTime,
-    /// The true time is not after this.
+    /// The upper bound of the true time.
     pub latest: LogTime,
 }
 
-/// The source of a node's time.
+/// The source of a node's time and timers.
 ///
-/// 1. [`now`](Self::now) never goes back, and is the clock of [`timer`](Self::timer). It continues while the machine sleeps, because leases
-///    depend on it. A timer may fire late after such a sleep.
-/// 2. [`wall`](Self::wall) is an estimate for people and for log time; no promise of this library depends on it.
-/// 3. [`wall_bound`](Self::wall_bound) is a true bound or `None`; a guess is not a bound.
+/// # Contract
+///
+/// 1. [`now`](Self::now) never decreases, and is the clock that [`timer`](Self::timer) uses. The clock keeps running while the machine is
+///    suspended, because leases depend on it. A timer may fire late after a suspension.
+/// 2. [`wall`](Self::wall) is an estimate for display and for log time. No guarantee of this library depends on it.
+/// 3. [`wall_bound`](Self::wall_bound) returns a guaranteed bound or `None`, never an estimate.
 pub trait Clock: Send + Sync + 'static {
-    /// The monotonic clock.
+    /// Returns the current monotonic time.
     fn now(&self) -> Time;
 
-    /// The wall clock's best estimate.
+    /// Returns the best estimate of the wall-clock time.
     fn wall(&self) -> LogTime;
 
-    /// The wall clock as an interval, if a bound is known.
+    /// Returns an interval that contains the true wall-clock time, if the clock's error is bounded.
     fn wall_bound(&self) -> Option<WallInterval> {
         None
     }
 
-    /// A timer on the monotonic clock. Each driver makes one and reuses it.
+    /// Creates a timer on the monotonic clock. Each node creates 1 timer and reuses it.
     fn timer(&self) -> Box<dyn Timer>;
 }
 
 /// A timer that can be reset without allocating.
 pub trait Timer: Send + 'static {
-    /// Ready once the clock has reached `deadline`; until then the task is registered to be woken. A later call with another deadline
-    /// replaces the earlier one.
+    /// Polls until the clock has reached `deadline`, and registers the task's waker meanwhile. Each call replaces the previous deadline.
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()>;
 }

@@ -1,6 +1,6 @@
-//! [`TrackedLog`]: the summary of an engine's log, and how much of the log is durable.
+//! [`TrackedLog`]: an engine's view of its log, which is the log summary and the durable index.
 //!
-//! Engines decide what to write. That the summary and the storage get the same changes, and what the end of a write proves, is common to all.
+//! Each engine decides what to write. This module keeps the summary consistent with the storage, and tracks what a completed write proves.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -11,32 +11,34 @@ use crate::{
     Timing, UnhashedTime, WriteSeq,
 };
 
-/// A log as its engine knows it. Every change is passed to the storage in the same call, so the two differ only by what is being written.
+/// An engine's view of its log: a [`LogSummary`] and the index up to which the log is durable.
+///
+/// Each method that changes the summary also queues the change for the storage, so the two differ only by the writes in flight.
 #[derive(Clone, Debug)]
 pub struct TrackedLog {
     summary: LogSummary,
     durable: Index,
-    /// Writes that are not durable, oldest first.
+    /// The writes that are not yet durable, oldest first.
     pending: VecDeque<Pending>,
-    /// Something was written since [`is_watermark_due`](Self::is_watermark_due) was last called.
+    /// Whether anything was written since the last call of [`is_watermark_due`](Self::is_watermark_due).
     wrote: bool,
 }
 
-/// A write that is not durable.
+/// A write that is not yet durable.
 #[derive(Clone, Copy, Hash, Debug)]
 struct Pending {
     seq: WriteSeq,
-    /// How much of the *current* log is durable once the write is. Lowered when a truncation removes what the write added: the late
-    /// completion of a replaced write proves nothing (etcd-io/raft#8).
+    /// The index up to which the *current* log is durable once this write completes. A truncation lowers the index, because the late
+    /// completion of an overwritten write proves nothing (etcd-io/raft#8).
     last: Index,
     since: UnhashedTime,
 }
 
-/// The commit index is written once it has advanced by so much, and something else is written anyway.
+/// The number of entries by which the commit index must advance before it is piggybacked on another write.
 const WATERMARK_EVERY: u64 = 64;
 
 impl TrackedLog {
-    /// A log as the storage reports it: all of it durable, and committed up to `commit`.
+    /// Creates the view of a recovered log, which is fully durable and committed up to `commit`.
     pub fn recover(mut summary: LogSummary, commit: Index) -> Self {
         summary.hard_state = None; // the engine keeps it decoded
         summary.watermark = summary.watermark.min(commit);
@@ -44,45 +46,45 @@ impl TrackedLog {
         Self { summary, durable, pending: VecDeque::new(), wrote: false }
     }
 
-    /// The last entry, or the last compacted one if none follows it.
+    /// Returns the index of the last entry, or of the last compacted entry if the log is empty.
     pub fn last(&self) -> Index {
         self.summary.last()
     }
 
-    /// The generation of the entry at [`last`](Self::last).
+    /// Returns the generation of the entry at [`last`](Self::last).
     pub fn last_generation(&self) -> Generation {
         self.summary.last_generation()
     }
 
-    /// Entries up to here are removed. The generation of this one is still known.
+    /// Returns the index of the last compacted entry, whose generation is still known.
     pub const fn compacted(&self) -> Index {
         self.summary.compacted
     }
 
-    /// The newest snapshot.
+    /// Returns the mark of the newest snapshot.
     pub const fn snapshot(&self) -> Option<&SnapshotMark> {
         self.summary.snapshot.as_ref()
     }
 
-    /// The last entry that a snapshot covers.
+    /// Returns the last index that the newest snapshot covers, or 0 without a snapshot.
     pub fn snapshot_index(&self) -> Index {
         self.summary.snapshot_index()
     }
 
-    /// The runs of entries, in ascending order.
+    /// Returns the runs of entries, in ascending order.
     pub fn runs(&self) -> &[Run] {
         self.summary.runs()
     }
 
-    /// The membership entries, in ascending order.
+    /// Returns the membership entries, in ascending order.
     pub fn memberships(&self) -> &[Entry] {
         self.summary.memberships()
     }
 
-    /// The newest membership up to `index`: that of an entry, else the snapshot's, else `initial`.
+    /// Returns the membership of the newest membership entry up to `index`, else the snapshot's membership, else `initial`.
     ///
     /// # Errors
-    /// The problem, if the entry holds no membership.
+    /// Returns a message if the membership entry cannot be decoded.
     pub fn membership_as_of(&self, index: Index, initial: &Membership) -> Result<Membership, String> {
         if let Some(entry) = self.memberships().iter().rev().find(|entry| entry.index <= index) {
             return Membership::decode(&entry.body)
@@ -91,23 +93,23 @@ impl TrackedLog {
         Ok(self.snapshot().map_or(initial, |mark| &mark.membership).clone())
     }
 
-    /// The generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
+    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
     pub fn generation_at(&self, index: Index) -> Option<Generation> {
         self.summary.generation_at(index)
     }
 
-    /// How much of the current log is durable.
+    /// Returns the index up to which the current log is durable.
     pub const fn durable(&self) -> Index {
         self.durable
     }
 
-    /// Whether the disk hangs: a write has not become durable for the shortest election timeout.
+    /// Returns whether the disk is stalled: a write has been pending for the minimum election timeout.
     pub fn is_disk_hung(&self, now: Time, timing: &Timing) -> bool {
         let oldest = self.pending.front();
         oldest.is_some_and(|pending| now.since(pending.since.0) >= timing.election_timeout_min)
     }
 
-    /// Makes a change. Returns the write that makes it durable.
+    /// Applies `op` to the summary and queues it for the storage. Returns the sequence number of the write.
     pub fn write<M>(&mut self, now: Time, op: Op, effects: &mut Effects<M>) -> WriteSeq {
         if let Op::TruncateFrom(from) = &op {
             self.forget_durable_from(*from);
@@ -135,8 +137,7 @@ impl TrackedLog {
         }
     }
 
-    /// A snapshot covers everything up to its index; entries up to `upto` are removed. Those above stay (TigerBeetle PR #364 lost a suffix
-    /// here).
+    /// Records the snapshot `mark`, and removes the entries up to `upto`. Later entries remain (TigerBeetle PR #364 lost a suffix here).
     pub fn compact<M>(&mut self, now: Time, mark: SnapshotMark, upto: Index, effects: &mut Effects<M>) {
         let generation = if upto == mark.index { Some(mark.generation) } else { self.generation_at(upto) };
         if mark.index > self.snapshot_index() {
@@ -147,10 +148,10 @@ impl TrackedLog {
         }
     }
 
-    /// This member has taken a snapshot: [compacts](Self::compact) the entries that it covers, but none from `keep_from` on.
+    /// Records a snapshot that this member took, and [compacts](Self::compact) the covered entries below `keep_from`.
     ///
     /// # Panics
-    /// If the snapshot reaches beyond `commit`.
+    /// Panics if the snapshot reaches beyond `commit`.
     pub fn snapshot_taken<M>(
         &mut self,
         (now, commit): (Time, Index),
@@ -162,7 +163,7 @@ impl TrackedLog {
         self.compact(now, mark, upto, effects);
     }
 
-    /// Everything written up to `seq` is durable.
+    /// Records that all writes up to `seq` are durable.
     pub fn made_durable(&mut self, seq: WriteSeq) {
         while let Some(pending) = self.pending.front()
             && pending.seq <= seq
@@ -172,14 +173,15 @@ impl TrackedLog {
         }
     }
 
-    /// The commit index last written by [`write_watermark`](Self::write_watermark).
+    /// Returns the commit index last written by [`write_watermark`](Self::write_watermark).
     pub const fn watermark(&self) -> Index {
         self.summary.watermark
     }
 
-    /// Called at the end of every step: adds the commit index to a batch that is written anyway, if it is due. Every entry up to it is in
-    /// that batch or an earlier one, and committed entries are never replaced: so after a crash the entries below the watermark are on
-    /// disk.
+    /// Piggybacks the commit index on the current batch, if [due](Self::is_watermark_due). Call this method at the end of every step.
+    ///
+    /// Every committed entry is in that batch or an earlier batch, and is never replaced. After a crash, the entries up to the persisted
+    /// commit index (the watermark) are therefore on disk.
     pub fn write_watermark<M>(&mut self, commit: Index, effects: &mut Effects<M>) {
         if self.is_watermark_due(commit, self.watermark()) {
             self.summary.watermark = commit;
@@ -187,12 +189,12 @@ impl TrackedLog {
         }
     }
 
-    /// Whether something was written since the last call, and the commit index is far above the `written` one.
+    /// Returns whether anything was written since the last call, and `commit` is at least 64 above the persisted commit index `written`.
     pub fn is_watermark_due(&mut self, commit: Index, written: Index) -> bool {
         std::mem::take(&mut self.wrote) && commit.since(written) >= WATERMARK_EVERY
     }
 
-    /// Panics unless what is known of the writes is sound.
+    /// Asserts the invariants of the pending writes and the durable index.
     pub fn check(&self, laws: &mut Invariants) {
         laws.hold(self.durable <= self.last(), "only what is in the log is durable");
         let mut newest = None;
@@ -227,7 +229,7 @@ mod tests {
         indices.map(|index| Op::Put(Entry::noop(GENERATION, Index(index))))
     }
 
-    /// Writes these changes as a batch, at [`Time::ZERO`].
+    /// Writes `ops` as a single batch at [`Time::ZERO`].
     fn write(log: &mut TrackedLog, effects: &mut Effects<()>, ops: impl IntoIterator<Item = Op>) -> WriteSeq {
         ops.into_iter().for_each(|op| _ = log.write(Time::ZERO, op, effects));
         effects.take_batch().expect("something was written").0

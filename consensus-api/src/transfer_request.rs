@@ -1,7 +1,7 @@
-//! [`TransferRequest`]: a request to transfer leadership, until the next leader is known.
+//! [`TransferRequest`]: a pending request to transfer leadership.
 //!
-//! Each engine has its own way to transfer leadership. The requests, the reasons to refuse one and the answers are common to all, word
-//! for word: an operator need not know which engine runs.
+//! Each engine transfers leadership in its own way. The rejections and responses are shared, so that operators see the same messages with
+//! every engine.
 
 use crate::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 
@@ -9,37 +9,38 @@ use crate::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TransferRequest {
     request: ProposalId,
-    /// `None`: any member.
+    /// The requested target, or `None` for any voter.
     to: Option<NodeId>,
 }
 
 impl TransferRequest {
-    /// Refused, because another transfer is under way.
+    /// The rejection while another transfer is in progress.
     pub const UNDER_WAY: Refusal =
         Refusal::Invalid("leadership is being handed over already; ask again in a moment");
-    /// Refused during a change of membership: the new leader could lose its vote in the middle (etcd#11417).
+    /// The rejection during a change of the voters, which could remove the target during the transfer (etcd#11417).
     pub const CHANGING: Refusal =
         Refusal::Invalid("a change of membership is under way; ask again when it is done");
-    /// Delayed while a membership entry that only updates members' details is being committed, which is short.
+    /// The temporary rejection while a membership entry that only updates member details is being committed. The node retries the request.
     pub const SETTLING: Refusal =
         Refusal::NotYet("a change of membership is about to be done; ask again in a moment");
-    /// Failed: the new leader did not take over in time.
+    /// The failure when the target was not elected in time.
     pub const NOT_TAKEN: Refusal = Refusal::Invalid(
         "the successor did not take over in time, and this node continues to lead; ask again",
     );
-    /// Failed: the chosen member is no longer a voter.
+    /// The failure when the target is no longer a voter.
     pub const LOST_VOTE: Refusal =
         Refusal::Invalid("the successor has lost its vote meanwhile, and this node continues to lead");
 
-    /// The request named `request` to transfer leadership to `to`, or to any member.
+    /// Creates a request with the ID `request` to transfer leadership to `to`, or to any voter if `to` is `None`.
     pub const fn new(request: ProposalId, to: Option<NodeId>) -> Self {
         Self { request, to }
     }
 
-    /// The member that is to take over: `to`, if it is a voter; without `to`, the best of the voters that answered lately.
+    /// Returns the transfer target: the requested member, or the result of `best_placed` if no member was requested. `best_placed` returns
+    /// the best of the voters that responded recently.
     ///
     /// # Errors
-    /// [`Refusal::Invalid`] if there is none.
+    /// Returns [`Refusal::Invalid`] if the requested member is not a voter, or `best_placed` returns `None`.
     pub fn transfer_target(
         self,
         is_voter: impl FnOnce(NodeId) -> bool,
@@ -54,8 +55,8 @@ impl TransferRequest {
         }
     }
 
-    /// Accepts or refuses the request in the name of the leader of `generation`. Returns the member to transfer leadership to; `None`
-    /// when the request is refused, or asks for the leader itself.
+    /// Accepts or rejects the request on behalf of the leader of `generation`. Returns the transfer target, or `None` if the request is
+    /// rejected or the target is the leader itself.
     pub fn begin<M>(
         self,
         leader: NodeId,
@@ -78,12 +79,13 @@ impl TransferRequest {
         }
     }
 
-    /// The transfer failed, and the leader continues to lead.
+    /// Responds that the transfer failed for `reason`. The leader remains the leader.
     pub fn fail<M>(self, reason: Refusal, effects: &mut Effects<M>) {
         self.answer(Outcome::Refused(reason), effects);
     }
 
-    /// This former leader has learnt of the next one: the requested member or another.
+    /// Responds to the request once the former leader `this` has learned of the new `leader`. The request fails unless `leader` is another
+    /// member that matches the requested target.
     pub fn end<M>(self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         let as_wished = leader != this && self.to.is_none_or(|to| to == leader);
         let another = Refusal::Invalid("another member was elected; ask again");

@@ -1,4 +1,4 @@
-//! [`Transport`]: how frames reach the other members.
+//! The [`Transport`] trait, which sends frames between members, and its events and errors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,12 +9,14 @@ use thiserror::Error;
 
 use crate::{Identity, NodeId, StoreId};
 
-/// The version of all that members send each other: the transport's frames and handshake, the node's and the engine's messages, and the
-/// byte form of entries. Each has a test that pins its bytes under this number. A change of any of them raises the number, so that nodes
-/// of different versions recognise each other.
+/// The version of the protocol between members: the transport's frames and handshake, the messages of the node and the engines, and the
+/// encoding of entries.
+///
+/// Tests pin the bytes of each of these formats to this version. Any change to a format must raise the version, so that nodes detect the
+/// mismatch.
 pub const PROTOCOL_VERSION: u8 = 1;
 
-/// How urgent a frame is. A lane never waits behind a later one.
+/// The priority class of a frame, from highest to lowest. A frame never queues behind the frames of a lower-priority lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     /// Votes, heartbeats, acknowledgements, read confirmations: small, and sent first.
@@ -25,46 +27,47 @@ pub enum Lane {
     Bulk,
 }
 
-/// A message between two nodes, opaque to the transport. It has two parts, so that the part that is equal for all peers is encoded once
-/// and shared. The receiver gets both parts as they were sent.
+/// A message between 2 nodes, opaque to the transport.
+///
+/// A frame has 2 parts, so that the part that is equal for all peers can be encoded once and shared. The receiver gets both parts unchanged.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Frame {
-    /// The message.
+    /// The encoded message.
     pub head: Bytes,
-    /// The entries or the chunk that go with it. Often empty.
+    /// The entries or the snapshot chunk sent with the message. Often empty.
     pub body: Bytes,
 }
 
 impl Frame {
-    /// The bytes of both parts.
+    /// Returns the total size of both parts, in bytes.
     pub fn len(&self) -> usize {
         self.head.len() + self.body.len()
     }
 
-    /// Whether both parts are empty.
+    /// Returns whether both parts are empty.
     pub fn is_empty(&self) -> bool {
         self.head.is_empty() && self.body.is_empty()
     }
 }
 
-/// What a transport reports.
+/// An event that a transport reports through [`Transport::poll_arrival`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[doc(alias("event", "message"))]
 pub enum TransportEvent {
-    /// A frame from a peer that proved, in the handshake, to be of this cluster, engine and version.
+    /// A frame arrived from a peer whose handshake matched this node's cluster, engine and protocol version.
     Frame {
         /// The sender.
         from: NodeId,
-        /// The frame.
+        /// The received frame.
         frame: Frame,
     },
-    /// Frames may reach this peer from now on.
+    /// The connection to this peer is established.
     Connected(NodeId),
-    /// Frames to this peer are lost from now on, and some sent before may be. The node holds back what it can until the peer is connected
-    /// or sends something.
+    /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames may have been dropped. The node holds back
+    /// what it can until the peer is connected again or sends a frame.
     Unreachable(NodeId),
-    /// A peer refused this node, or this node a peer, for a reason that does not pass by itself.
+    /// A connection was rejected by this node or by the peer, for a reason that needs an operator's attention.
     Refused {
         /// The peer, if known.
         peer: Option<NodeId>,
@@ -73,50 +76,50 @@ pub enum TransportEvent {
     },
 }
 
-/// A frame was not taken.
+/// The reason why [`Transport::send`] dropped a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The peer's queue is full. The frame is dropped.
+    /// The queue to the peer is full.
     #[error("the queue to this peer is full")]
     Full,
-    /// No address is known for this node. The frame is dropped.
+    /// No address is known for the peer.
     #[error("no address is known for this node")]
     UnknownPeer,
-    /// The peer is out of reach, and this is known. The frame is dropped.
+    /// The peer is known to be unreachable.
     #[error("the peer is out of reach")]
     Unreachable,
-    /// The frame exceeds what the transport carries at once. The frame is dropped.
+    /// The frame is larger than [`Transport::frame_bytes_max`].
     #[error("the frame is larger than the transport carries")]
     TooLarge,
 }
 
-/// The transport's connection to one peer, for the operator.
+/// The status of the connection to a peer, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerConnection {
-    /// The peer.
+    /// The ID of the peer.
     pub peer: NodeId,
-    /// The address at which the peer last answered or is being dialled, as configured. A name is resolved for each attempt.
+    /// The configured address at which the peer last responded or is being dialled. A host name is resolved for each attempt.
     pub address: Arc<str>,
-    /// Whether frames to the peer get through.
+    /// The state of the outbound connection.
     pub reach: ConnectionState,
-    /// Whether the peer has a connection to this node, on which it sends.
+    /// Whether the peer has an inbound connection to this node.
     #[doc(alias = "inbound")]
     pub calls: bool,
-    /// Why the two nodes last refused each other, until they connect; or why the peer has been unreachable for a while.
+    /// The reason for the last rejected connection attempt, until the nodes connect, or the reason why the peer has long been unreachable.
     pub refusal: Option<PeerRefusal>,
 }
 
-/// Whether frames get through to a peer.
+/// The state of the outbound connection to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[doc(alias = "connection state")]
 pub enum ConnectionState {
-    /// No attempt has ended yet.
+    /// No connection attempt has finished yet.
     #[default]
     Untried,
-    /// Frames get through.
+    /// The peer is connected.
     Open,
-    /// Frames do not get through. The transport retries.
+    /// The peer is unreachable. The transport keeps retrying.
     Closed,
 }
 
@@ -130,30 +133,30 @@ impl fmt::Display for ConnectionState {
     }
 }
 
-/// Why two nodes are not connected: a kind for programs and a sentence for people.
+/// The reason why 2 nodes are not connected, as a kind for programs and a message for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerRefusal {
-    /// What is wrong.
+    /// The category of the problem.
     pub kind: PeerRefusalKind,
-    /// The problem, the two nodes, and the remedy.
+    /// The message, which names the problem, both nodes and the remedy.
     pub reason: Arc<str>,
 }
 
-/// What keeps two nodes from connecting.
+/// The category of a [`PeerRefusal`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum PeerRefusalKind {
-    /// They have no protocol version in common.
+    /// The nodes have no protocol version in common.
     Version,
-    /// They belong to different clusters.
+    /// The nodes belong to different clusters.
     Cluster,
-    /// They run different engines.
+    /// The nodes run different engines.
     Engine,
-    /// Another node answers at the peer's address.
+    /// A different node listens at the peer's address.
     WrongNode,
-    /// The dialling node is not among the peers of the other.
+    /// The dialling node is an unknown peer to the listening node.
     Stranger,
-    /// Two processes use the same node id.
+    /// Two processes use the same node ID.
     SameNode,
     /// One node runs on a copy of the other's disk.
     SameStore,
@@ -165,92 +168,95 @@ pub enum PeerRefusalKind {
     Certificate,
     /// One node uses TLS and the other does not.
     Encryption,
-    /// The peer has been unreachable for a while: nothing answers at its address, or the address does not resolve.
+    /// The peer has been unreachable for a while: nothing listens at its address, or the address does not resolve.
     OutOfReach,
     /// A reason that this version does not know.
     Other,
 }
 
-/// Carries opaque frames between the members of a cluster.
+/// The network layer, which sends opaque frames between the members of a cluster.
 ///
-/// What a transport promises:
-/// 1. **Nothing invented.** A frame that arrives was sent by the peer it names, byte for byte. A damaged frame is dropped, if need be
-///    with its connection.
-/// 2. **May lose, delay, duplicate, reorder.** Engines are safe under all of that. A good transport keeps the order within a lane and
-///    loses frames only with a connection; that makes engines fast.
-/// 3. **Bounded.** Every queue has a limit in bytes. A full queue drops the frame and reports it.
-/// 4. **Lanes.** A frame does not wait behind frames of a later lane, except for one that is already being sent.
-/// 5. **Strangers are refused.** Frames of another cluster, engine or protocol version never arrive. The refusal is reported once, as
-///    [`TransportEvent::Refused`], with reason and remedy.
+/// # Contract
+///
+/// 1. **Integrity.** A received frame was sent, byte for byte, by the peer that it names. A corrupt frame is dropped, with its connection if
+///    necessary.
+/// 2. **Best effort.** Frames may be lost, delayed, duplicated and reordered, and engines are safe regardless. For performance, a transport
+///    should keep the order within a lane, and lose frames only when a connection breaks.
+/// 3. **Bounded.** Every queue has a limit in bytes. A full queue drops the frame and reports the drop.
+/// 4. **Lanes.** A frame does not wait behind frames of a lower-priority [`Lane`], except for a frame that is already being sent.
+/// 5. **Foreign nodes are rejected.** Frames of another cluster, engine or protocol version are never delivered. The rejection is reported
+///    once, as [`TransportEvent::Refused`], with the reason and the remedy.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a transport",
     note = "give the builder one with `.transport(...)`: `Tcp`, or `LocalNetwork::transport` within one process"
 )]
 pub trait Transport: Send + 'static {
-    /// Starts to carry frames for this identity. Called once, before anything else, within the runtime that drives the node.
+    /// Starts the transport for `identity`. Called once, before any other method, within the runtime that drives the node.
     ///
     /// # Errors
-    /// A sentence that says what is wrong and what to do.
+    /// Returns a [`TransportError`] that names the problem and the remedy.
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError>;
 
     /// Queues a frame for a peer, without waiting.
     ///
     /// # Errors
-    /// [`SendError`] when the frame was dropped at once. A frame that was accepted may still be lost.
+    /// Returns [`SendError`] if the frame was dropped at once. A frame that was accepted may still be lost.
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError>;
 
-    /// The next arrival.
+    /// Polls for the next received frame or connection event.
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent>;
 
-    /// The most bytes one frame may have.
+    /// Returns the maximum size of a frame, in bytes.
     fn frame_bytes_max(&self) -> usize;
 
-    /// Sets the address of a new peer, or of one that has moved. A connection to the peer at another address ends. A transport that needs
-    /// no addresses does nothing. A transport that was configured with addresses may still try those when this one does not answer.
+    /// Sets the address of a new or moved peer, and closes a connection to the peer at any other address. A transport may fall back to its
+    /// configured addresses if the peer does not respond at `address`. The default does nothing, for transports without addresses.
     fn set_address(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 
-    /// A member may be at this address, which is a hint and may be wrong. The transport tries it beside the others whenever it has to
-    /// connect, until the next hint. It ends no connection. A transport that cannot tell which node answers does nothing.
+    /// Adds a hint, possibly wrong, that `node` is at `address`. Until the next hint, the transport tries the address in addition to the known
+    /// addresses whenever it connects. A hint closes no connection. A transport that cannot identify the responding node ignores hints.
     fn suggest_address(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 
-    /// Checks an address that an operator gives for a member, before it goes into the membership. Returns it in the form that
-    /// [`set_address`](Self::set_address) takes. A transport with its own kind of addresses accepts any.
+    /// Validates an address that an operator supplied for a member, before the address is stored in the membership. Returns the address in the
+    /// format that [`set_address`](Self::set_address) takes. The default accepts any address.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with it, and the right form.
+    /// Returns a [`TransportError`] that names the problem and the expected format.
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
         Ok(address.to_owned())
     }
 
-    /// The configured address at which the peers reach this node, in the form of [`peers`](Self::peers). The members record it in their
-    /// log if they reach the node there. `None` if none is configured, or if the transport uses no addresses.
+    /// Returns the configured address at which peers reach this node, in the format of [`peers`](Self::peers). The members record the address
+    /// in the log if they reach the node there. Returns `None` if no address is configured, or the transport uses no addresses.
     fn advertised_address(&self) -> Option<String> {
         None
     }
 
-    /// Removes a peer: connections to it and from it end, and this node refuses it when it dials. A transport that keeps no list of peers
-    /// does nothing.
+    /// Removes a peer: closes the connections in both directions, and rejects the peer's future connections. The default does nothing, for
+    /// transports without a list of peers.
     fn forget(&self, node: NodeId) {
         let _ = node;
     }
 
-    /// Sets the disk that the membership records for this peer; `None` if there is none yet. A process on another disk that uses the peer's
-    /// id may run by mistake, so it must not keep out the process on this disk. A transport that accepts any node does nothing.
+    /// Sets the store that the membership records for `node`, or `None` if no store is recorded yet.
+    ///
+    /// A process with the same node ID but a different store may have been started by mistake, and must not lock out the process with the
+    /// recorded store. The default does nothing, for transports that accept any node.
     fn set_store(&self, node: NodeId, store: Option<StoreId>) {
         let _ = (node, store);
     }
 
-    /// The connection to each peer, by id. Empty for a transport that does not track them.
+    /// Returns the status of the connection to each peer, ordered by ID. The default returns an empty list.
     fn peers(&self) -> Vec<PeerConnection> {
         Vec::new()
     }
 }
 
-/// A transport that cannot start.
+/// The error for a transport that cannot start, or for an invalid address.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct TransportError(pub String);

@@ -1,54 +1,54 @@
-//! [`Window`]: flow control. The frames that a leader has sent to one member without an acknowledgement, and how much more it may send.
+//! [`Window`]: flow control for the frames that a leader has in flight to a peer.
 
 use std::collections::VecDeque;
 
 use crate::{FlowLimits, Index, StartError};
 
-/// The frames of entries on their way to a member, oldest first.
+/// The flow control window of a peer: the frames of entries that were sent but not yet acknowledged, oldest first.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct Window {
     frames: VecDeque<InFlight>,
     bytes: usize,
 }
 
-/// A frame on its way.
+/// A frame of entries that was sent but not yet acknowledged.
 #[derive(Clone, Copy, Hash, Debug)]
 pub struct InFlight {
-    /// Its first entry.
+    /// The index of the frame's first entry.
     pub first: Index,
-    /// Its last entry.
+    /// The index of the frame's last entry.
     pub last: Index,
     bytes: usize,
 }
 
 impl Window {
-    /// Whether nothing is on its way.
+    /// Returns whether no frame is in flight.
     pub fn is_empty(&self) -> bool {
         self.frames.is_empty()
     }
 
-    /// The bytes on their way.
+    /// Returns the number of bytes in flight.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The frames on their way, oldest first.
+    /// Returns the frames in flight, oldest first.
     pub fn frames(&self) -> impl Iterator<Item = &InFlight> {
         self.frames.iter()
     }
 
-    /// Whether nothing more may be sent. The last frame may exceed the limit in bytes: otherwise a large entry would never be sent.
+    /// Returns whether the window is full. The last frame may exceed the byte limit, because a large entry could otherwise never be sent.
     pub fn is_full(&self, limits: &FlowLimits) -> bool {
         self.frames.len() >= limits.inflight_frames_max || self.bytes >= limits.inflight_bytes_max
     }
 
-    /// A frame was sent.
+    /// Records a sent frame with the entries `first ..= last`.
     pub fn push(&mut self, first: Index, last: Index, bytes: usize) {
         self.frames.push_back(InFlight { first, last, bytes });
         self.bytes += bytes;
     }
 
-    /// Everything up to `index` has arrived.
+    /// Frees the frames that end at or before the acknowledged `index`.
     pub fn free_upto(&mut self, index: Index) {
         while let Some(frame) = self.frames.front()
             && frame.last <= index
@@ -58,9 +58,9 @@ impl Window {
         }
     }
 
-    /// The frames that `has_arrived` selects have arrived; those between may be lost.
+    /// Frees the frames for which `has_arrived` returns `true`. Other frames stay in flight, even if a later frame has arrived.
     pub fn free_where(&mut self, has_arrived: impl Fn(&InFlight) -> bool) {
-        // Most frames arrive in their order.
+        // Most frames arrive in order.
         while let Some(frame) = self.frames.front().filter(|frame| has_arrived(frame)) {
             self.bytes -= frame.bytes;
             self.frames.pop_front();
@@ -76,7 +76,7 @@ impl Window {
         });
     }
 
-    /// All frames on their way count as lost. Returns their first entry, if there is any.
+    /// Treats all frames in flight as lost. Returns the first index of the oldest frame, if any.
     pub fn lose_all(&mut self) -> Option<Index> {
         let first = self.frames.front().map(|frame| frame.first);
         self.frames.retain(|_| false);
@@ -84,7 +84,7 @@ impl Window {
         first
     }
 
-    /// Panics unless this window keeps to `limits`. Returns how many invariants were checked.
+    /// Asserts that the window respects `limits`. Returns the number of invariants checked.
     pub fn check(&self, limits: &FlowLimits) -> u64 {
         assert!(self.frames.len() <= limits.inflight_frames_max, "frames on their way keep to the limit");
         let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
@@ -102,7 +102,7 @@ impl FlowLimits {
     /// Checks that the limits allow at least one frame.
     ///
     /// # Errors
-    /// [`StartError::Options`] if they allow none.
+    /// Returns [`StartError::Options`] if a limit on the frames or bytes in flight is 0.
     pub fn check(&self) -> Result<(), StartError> {
         if self.inflight_frames_max == 0 || self.inflight_bytes_max == 0 {
             let problem = "must be greater than zero, or nothing is ever sent";

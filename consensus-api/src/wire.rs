@@ -4,30 +4,31 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{Generation, Index, MessageError, NodeId, ReadRound, StoreId};
 
-/// A part of a message, little-endian. What was decoded encodes to the same bytes again.
+/// The little-endian encoding of an engine's message or of a message field. A decoded value encodes to the same bytes again.
 pub trait Wire: Sized {
-    /// Appends its bytes.
+    /// Appends the encoded value to `out`.
     fn put(&self, out: &mut BytesMut);
 
-    /// Decodes it from the front of `from`. Never panics: the bytes come from the network.
+    /// Decodes a value from the front of `from`. Must not panic, because the bytes come from the network.
     ///
     /// # Errors
-    /// [`MessageError`] on anything that [`put`](Self::put) does not produce.
+    /// Returns a [`MessageError`] for any input that [`put`](Self::put) does not produce.
     fn take(from: &mut Bytes) -> Result<Self, MessageError>;
 
-    /// Decodes it from exactly these bytes.
+    /// Decodes a value that takes up all of `from`.
     ///
     /// # Errors
-    /// As [`take`](Self::take), and when bytes are left over.
+    /// Returns a [`MessageError`] if [`take`](Self::take) fails or bytes are left over.
     fn take_all(mut from: Bytes) -> Result<Self, MessageError> {
         let whole = Self::take(&mut from)?;
         if from.is_empty() { Ok(whole) } else { Err(MessageError("bytes are left over")) }
     }
 }
 
-/// Implements [`Wire`](crate::Wire). A struct is encoded by its fields. A message whose body is an enum is
-/// encoded by the number of its kind, the message's other fields, and those of that kind. The order is the
-/// one written here. A field without a name gets one.
+/// Implements [`Wire`](crate::Wire) for a struct, or for a message whose `body` field is an enum.
+///
+/// A struct is encoded as its fields. A message is encoded as the tag of its variant, the message's other fields, and the fields of the
+/// variant. Fields are encoded in the order in which the invocation lists them. A tuple field needs a name, as in `0: last`.
 ///
 /// ```
 /// use quorate_consensus_api::{Index, Wire, wire};
@@ -175,7 +176,7 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
         let count = from.try_get_u32_le()?;
-        (0..count).map(|_| T::take(from)).collect() // room is made for what is there, not for what is claimed
+        (0..count).map(|_| T::take(from)).collect() // the count is untrusted, so do not preallocate
     }
 }
 

@@ -5,89 +5,89 @@ use smallvec::SmallVec;
 
 use crate::{Entry, Generation, Index, Membership};
 
-/// Counts an engine's writes. A batch covers all writes up to its number; numbers only grow.
+/// The sequence number of an engine's write. Numbers only increase, and a batch covers all writes up to its number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct WriteSeq(pub u64);
 
 /// The log prefix that a snapshot covers: up to and including `index`.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct SnapshotMark {
-    /// The last entry it covers: the last *applied* one, never the last one in the log.
+    /// The last index that the snapshot covers: the last *applied* index, not the last index of the log.
     pub index: Index,
-    /// That entry's generation.
+    /// The generation of the entry at `index`.
     pub generation: Generation,
-    /// The membership as of that entry.
+    /// The membership as of `index`.
     pub membership: Membership,
 }
 
 /// One change to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
-    /// Replaces the engine's hard state: its votes and promises. Opaque. An engine writes at most [`HARD_STATE_BYTES_MAX`], and
-    /// the node adds up to 66 bytes for the ID of the cluster.
+    /// Replaces the engine's hard state, such as its term and vote, which is opaque to the storage. An engine writes at most
+    /// [`HARD_STATE_BYTES_MAX`] bytes, and the node adds up to 66 bytes for the cluster ID.
     HardState(Bytes),
     /// Removes every entry from this index on.
     TruncateFrom(Index),
     /// Puts an entry at its index and replaces any entry there. Removes nothing else, and may leave a hole below.
     Put(Entry),
-    /// Removes every entry up to and including `upto`, and remembers its generation, which an engine compares with the predecessor of the
-    /// first remaining entry. Never beyond the last snapshot.
+    /// Removes every entry up to and including `upto`, which is never beyond the newest snapshot. The storage keeps the generation of that
+    /// entry, which an engine needs for the consistency check of the first remaining entry.
     Compact {
-        /// The last entry removed.
+        /// The index of the last entry to remove.
         upto: Index,
-        /// Its generation.
+        /// The generation of the entry at `upto`.
         generation: Generation,
     },
-    /// A snapshot is durable in the snapshot storage, and covers the log up to its index.
+    /// Records that a snapshot with this mark is durable in the snapshot storage.
     SnapshotMark(SnapshotMark),
-    /// The commit index is at least this. A hint for the next start: a storage may keep it back until it writes something
-    /// else. It never falls: a lower one after a higher one has no effect.
+    /// Records a lower bound of the commit index, as a hint for the next start. A storage may delay the hint until its next write. The
+    /// watermark never decreases: a lower value has no effect.
     Watermark(Index),
 }
 
-/// The largest hard state of an engine, in bytes.
+/// The maximum size of an engine's hard state, in bytes.
 pub const HARD_STATE_BYTES_MAX: usize = 256;
 
-/// An ordered list of changes that become durable together: after a crash either all of them are there or none.
+/// An ordered list of log changes that become durable atomically.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Batch {
-    /// Mostly a single entry, stored inline.
+    /// The changes. Most batches hold a single entry, which is stored inline.
     ops: SmallVec<[Op; 1]>,
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub const fn new() -> Self {
         Self { ops: SmallVec::new_const() }
     }
 
-    /// The changes, in the order in which they take effect.
+    /// Returns the changes, in the order in which they take effect.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
 
-    /// The changes, taken out.
+    /// Consumes the batch, and returns its changes in order.
     pub fn into_ops(self) -> impl ExactSizeIterator<Item = Op> {
         self.ops.into_iter()
     }
 
-    /// Whether there is nothing to write.
+    /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// Whether the batch may be written lazily: it holds hints only.
+    /// Returns whether the batch holds only hints ([`Op::Watermark`]), so that the storage may delay writing it.
     pub fn is_lazy(&self) -> bool {
         self.ops.iter().all(|op| matches!(op, Op::Watermark(_)))
     }
 
-    /// The size of its entries as records; a storage may need less.
+    /// Returns the size of the batch's entries as records, in bytes. A storage may need less space.
     pub fn entry_bytes(&self) -> usize {
         self.ops.iter().map(|op| if let Op::Put(entry) = op { entry.record_len() } else { 0 }).sum()
     }
 
-    /// Appends a change, and drops the changes that it makes void: an older hard state or lower watermark, and entries that a truncation
-    /// removes. The truncation itself stays, because it also removes entries of earlier batches.
+    /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower watermark, or truncated entries. A truncation
+    /// itself stays in the batch, because it also removes entries of earlier batches.
     pub fn push(&mut self, mut op: Op) {
         match &mut op {
             Op::HardState(_) => self.ops.retain(|old| !matches!(old, Op::HardState(_))),

@@ -1,4 +1,4 @@
-//! Changes of membership, as their leader carries them out (thesis, chapter 4).
+//! The leader's side of a membership change, by joint consensus (thesis, chapter 4).
 //!
 //! ```text
 //!   request ──► new voters catch up ──► old and new voters decide together ──► the new ones alone
@@ -6,10 +6,12 @@
 //!               if there are any)         as they have caught up)                joint one is committed)
 //! ```
 //!
-//! Each step is an entry, and is appended only once the one before it is committed: so no log ever holds two memberships that are not. The
-//! log shows which step comes next, so a later leader continues where an earlier one stopped; only the progress of new voters is lost with
-//! its leader. Voters always change by a joint membership, even if only one changes (the shortcut of section 4.1 has a trap: raft-dev, "bug
-//! in single-server membership changes", 2015).
+//! Each step is an entry, which the leader appends only after the previous step is committed, so no log holds 2 uncommitted memberships.
+//! The log determines the next step, so a new leader resumes the change of its predecessor. Only the catch-up progress of the new voters
+//! is lost with the leader.
+//!
+//! Every change of voters uses a joint membership, even if a single voter changes, because the shortcut of section 4.1 has a known
+//! pitfall (raft-dev, "bug in single-server membership changes", 2015).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -23,7 +25,7 @@ const TOO_EARLY: &str = "this leader has yet to commit the first entry of its te
 const HANDING_OVER: &str = "leadership is being handed over; ask again in a moment";
 
 impl Raft {
-    /// An operator requests another membership.
+    /// Handles [`Event::ChangeMembership`](consensus_api::Event::ChangeMembership).
     pub(crate) fn on_change_membership(
         &mut self,
         proposal: ProposalId,
@@ -40,8 +42,8 @@ impl Raft {
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
         let State::Leader(leading) = &self.state else { return Err(Refusal::NotLeader) };
         MembershipChange::check_target(target)?;
-        // What an earlier leader appended may yet replace, or be replaced by, what this one does (hashicorp/raft,
-        // raft.go, citing raft-dev 2015).
+        // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or be
+        // replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
         if self.commit < leading.start {
             return Err(Refusal::NotYet(TOO_EARLY));
         }
@@ -57,18 +59,18 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether a change is under way that may take long.
+    /// Returns whether a change of the voters is in progress, which may take long.
     pub(crate) fn are_voters_changing(&self) -> bool {
         self.membership.is_joint() || self.change.changes_voters(&self.membership)
     }
 
-    /// Whether the membership in force is not committed.
+    /// Returns whether the active membership is uncommitted.
     pub(crate) fn is_membership_open(&self) -> bool {
         self.membership_at.0 > self.commit
     }
 
-    /// A message came from a member whose disk is not recorded: this leader records that disk in the log. Not between two steps of a
-    /// change, but before the first step that gives a member a vote.
+    /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a change
+    /// promotes the member, but never between the steps that change the voters.
     pub(crate) fn on_store_met(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
         let is_between = self.change.is_written() || self.membership.is_joint() || self.is_membership_open();
@@ -84,12 +86,12 @@ impl Raft {
         }
     }
 
-    /// Called at the end of every step: takes the next step of a change, if the last one is committed.
+    /// Takes the next step of a membership change if the previous step is committed. Called at the end of every step.
     pub(crate) fn drive_change(&mut self, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
         let is_quiet = !self.change.is_under_way() && !self.membership.is_joint();
         if is_quiet && self.membership.is_voter(self.node) {
-            return; // nearly always
+            return; // the common case
         }
         let is_open = self.is_membership_open() || self.commit < leading.start;
         let late = self.find_late();
@@ -112,7 +114,7 @@ impl Raft {
         }
     }
 
-    /// Checks how far new voters have caught up. Returns one that takes too long, if there is one.
+    /// Updates the catch-up progress of the new voters, and returns a voter that has timed out, if any.
     fn find_late(&mut self) -> Option<NodeId> {
         let Self { node, membership, log, timers, options, change, state: State::Leader(leading), .. } = self
         else {
@@ -123,8 +125,8 @@ impl Raft {
         change.find_late((timers.now, log.last()), limits, (*node, membership), progress)
     }
 
-    /// The joint membership is committed: from here on the new voters decide alone. The current leader appends that entry, with the id of
-    /// the request.
+    /// Appends the final membership after the joint membership is committed. The entry carries the ID of the original request, even if an
+    /// earlier leader accepted the request.
     fn leave_joint(&mut self, effects: &mut Effects<Message>) {
         let target = self.membership.clone().without_outgoing();
         let proposal = self.log.memberships().last().map(|entry| entry.proposal).unwrap_or_default();
@@ -133,7 +135,7 @@ impl Raft {
     }
 }
 
-/// The membership that leads from `old` to `new`: joint if the voters differ, else `new` itself.
+/// Returns the membership to append for a change from `old` to `new`: the joint membership if the voters differ, otherwise `new`.
 fn joined(old: &Membership, new: Membership) -> Result<Membership, MembershipError> {
     let mut is_joint = old.voters() != new.voters();
     is_joint &= !mutated("raft/change-without-joint");

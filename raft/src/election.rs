@@ -1,4 +1,4 @@
-//! Elections: timeouts, pre-votes, votes, and the first steps of a leader (thesis, sections 3.4, 3.6.1, 4.2.3, 9.6).
+//! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1, 4.2.3, 9.6).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -10,30 +10,30 @@ use crate::progress::Peer;
 use crate::raft::{Leadership, Raft, State};
 use crate::{Body, Message, Term};
 
-/// The votes of one candidacy.
+/// The votes that a candidate or pre-candidate has collected.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Tally {
     pub(crate) granted: Vec<NodeId>,
-    /// The write that makes the candidate's own vote durable; it is not counted before.
+    /// The pending write of the candidate's own vote. The vote counts only once the write is durable.
     pub(crate) own_vote: Option<WriteSeq>,
-    /// All voters must grant it, and not only a quorum.
+    /// Whether all voters must grant their vote, instead of a quorum. Set for the pre-vote of an early election.
     pub(crate) needs_all: bool,
 }
 
-/// Why a candidate asks for votes.
+/// The kind of a vote request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum Candidacy {
-    /// It only asks whether it *would* be elected; no member's term or vote changes.
+    /// A pre-vote: the sender only asks whether it *would* be elected. No member changes its term or vote.
     Pre = 1,
-    /// Its election timeout has passed.
+    /// A regular election after an election timeout.
     Open = 2,
-    /// The leader transfers leadership to it: voters do not refuse it for the sake of that leader.
+    /// An election for a leadership transfer. Voters consider the request even though they have a live leader.
     Handed = 3,
 }
 
 impl Raft {
-    /// No message of a leader came for an election timeout, or none since the start of this member.
+    /// Starts a pre-vote, because the election timeout has expired or an early election is due.
     pub(crate) fn on_election_due(&mut self, effects: &mut Effects<Message>) {
         let is_early = self.timers.take_early();
         if !is_early {
@@ -42,14 +42,14 @@ impl Raft {
         if let State::Follower { following } = &mut self.state {
             *following = false;
         }
-        // With a disk that hangs no vote could become durable, and no entry after it.
+        // With a stalled disk, neither the own vote nor later entries could become durable.
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if self.may_campaign() && !self.has_unapplied_membership() && !is_disk_hung {
             self.pre_campaign(is_early, effects);
         }
     }
 
-    /// This member can reach others: if there is no leader, it need not wait for a whole timeout.
+    /// Schedules an early election if this voter has no leader, staggered by its position among the voters.
     pub(crate) fn hasten_by_place(&mut self) {
         let place = self.membership.voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
@@ -62,8 +62,8 @@ impl Raft {
         }
     }
 
-    /// Pre-vote: asks whether an election could be won, before a new term disturbs the others (thesis, section 9.6). The old leader is
-    /// forgotten first: two members that ask at the same time must not refuse each other for its sake (etcd#8334).
+    /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts the cluster (thesis, section 9.6). The member
+    /// stops following its old leader first, so that 2 simultaneous pre-candidates do not reject each other because of that leader (etcd#8334).
     fn pre_campaign(&mut self, needs_all: bool, effects: &mut Effects<Message>) {
         let Some(term) = self.term.next() else {
             effects.fatal = Some("terms are exhausted; the log's term is damaged".to_owned());
@@ -71,7 +71,7 @@ impl Raft {
         };
         self.state = State::PreCandidate(Tally { granted: vec![self.node], own_vote: None, needs_all });
         self.request_votes(term, Candidacy::Pre, After::Now, effects);
-        self.count_votes(effects); // the only voter sends no request
+        self.count_votes(effects); // a sole voter wins without any response
     }
 
     /// Starts an election. Term and vote are written as one record, and the requests are sent once it is durable (jraft#1245).
@@ -98,8 +98,8 @@ impl Raft {
         }
     }
 
-    /// A candidate asks for a vote. It need not be a member here, nor this member a voter: either may know a newer membership than the
-    /// other (thesis, section 4.1; etcd#10998).
+    /// Handles a vote or pre-vote request. The candidate need not be a known member, and this member need not be a voter, because either side
+    /// may have the newer membership (thesis, section 4.1; etcd#10998).
     pub(crate) fn on_request_vote(
         &mut self,
         from: NodeId,
@@ -108,8 +108,7 @@ impl Raft {
         candidate_last: (Term, Index),
         effects: &mut Effects<Message>,
     ) {
-        // While there is a leader, requests are ignored, later terms included (thesis, section 4.2.3), unless that leader transfers
-        // leadership.
+        // Leader stickiness: while the leader is live, ignore even requests of a later term, except for a transfer (thesis, section 4.2.3).
         let mut disturbs = candidacy != Candidacy::Handed;
         disturbs &= !mutated("raft/vote-under-a-live-leader");
         if term > self.term && disturbs && self.has_live_leader() {
@@ -122,8 +121,8 @@ impl Raft {
         let mut up_to_date = candidate_last >= (self.log.last_term(), self.log.last());
         up_to_date |= mutated("raft/vote-for-a-shorter-log");
         if pre {
-            // A grant carries the term of the request, a refusal this member's own, so that the candidate can catch up (etcd#8243,
-            // etcd#8501). Neither changes term or vote here, nor puts off an election (hashicorp/raft#609).
+            // A grant carries the term of the request. A rejection carries this member's term, so that the candidate can catch up (etcd#8243,
+            // etcd#8501). Neither response changes term or vote, nor resets the election timer (hashicorp/raft#609).
             let granted = term > self.term && up_to_date;
             let is_behind = term > self.term && !up_to_date;
             let term = if granted { term } else { self.term };
@@ -155,8 +154,8 @@ impl Raft {
         effects.send(from, after, Message { term: self.term, body: Body::Vote { pre, granted } });
     }
 
-    /// Whether this follower is the only voter besides its silent leader and this candidate. If the candidate's log is behind, no other
-    /// member can win, and this one need not wait for the rest of its timeout.
+    /// Returns whether this follower is the only voter besides its unresponsive leader and `candidate`. If the candidate's log is behind, only
+    /// this follower can win, so it need not wait for the rest of its election timeout.
     fn is_last_candidate(&self, candidate: NodeId) -> bool {
         let is_known =
             |voter: &NodeId| [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter));
@@ -166,8 +165,8 @@ impl Raft {
             && self.membership.voters().iter().all(is_known)
     }
 
-    /// Whether there is an active leader: its last message came within the shortest election timeout or, on the leader itself, a quorum
-    /// answered within it.
+    /// Returns whether the leader has sent a message within the minimum election timeout. On the leader itself, returns whether a quorum has
+    /// responded within that timeout.
     fn has_live_leader(&mut self) -> bool {
         match self.state {
             State::Follower { following } => following && !self.timers.is_long_ago(self.timers.contact),
@@ -176,15 +175,15 @@ impl Raft {
         }
     }
 
-    /// An answer names a later term. A follower stays with its leader, as it would if asked for a vote: that leader's lease may depend on
-    /// it, and a new leader will send messages of its own.
+    /// Enters the later `term` seen in a response, unless this member follows a leader. A follower keeps its leader, as it does for a vote
+    /// request: that leader's lease may depend on the follower, and a new leader will send its own messages.
     pub(crate) fn learn_term(&mut self, term: Term, effects: &mut Effects<Message>) {
         if !matches!(self.state, State::Follower { following: true }) {
             self.enter_term(term, None, effects);
         }
     }
 
-    /// A voter answers.
+    /// Handles the response to a vote or pre-vote request.
     pub(crate) fn on_vote(
         &mut self,
         from: NodeId,
@@ -212,7 +211,7 @@ impl Raft {
         self.count_votes(effects);
     }
 
-    /// A candidate's own vote counts once it is durable.
+    /// Counts a candidate's own vote if the writes up to `durable` include the vote.
     pub(crate) fn on_own_vote_durable(&mut self, durable: WriteSeq, effects: &mut Effects<Message>) {
         if let State::Candidate(tally) = &mut self.state
             && tally.own_vote.is_some_and(|written| written <= durable)
@@ -243,8 +242,8 @@ impl Raft {
         }
     }
 
-    /// Becomes the leader, and appends an entry of its own term: before that is committed, no older entry may be committed by counting, and
-    /// no read be answered (thesis, sections 3.6.2 and 6.4).
+    /// Becomes leader and appends a no-op entry. Until that entry is committed, the leader commits no older entry by counting replicas, and
+    /// serves no read (thesis, sections 3.6.2 and 6.4).
     fn lead(&mut self, effects: &mut Effects<Message>) {
         let (now, start) = (self.timers.now, self.log.last().next());
         self.leader = Some(self.node);
@@ -266,18 +265,18 @@ impl Raft {
         self.on_heartbeat_due(effects);
     }
 
-    /// This member's own generation, as the leader of its term.
+    /// Returns the generation of this member as the leader of the current term.
     pub(crate) fn generation(&self) -> Generation {
         Generation::new(self.term.0, self.node)
     }
 
-    /// Steps down within the same term: the vote stays cast (thesis, section 6.2).
+    /// Steps down without changing the term or the vote (thesis, section 6.2).
     pub(crate) fn step_down(&mut self, effects: &mut Effects<Message>) {
         self.stop_leading(effects);
         self.state = State::Follower { following: false };
     }
 
-    /// Ends what only a leader does, if this member leads.
+    /// Ends the pending reads, membership change and leadership transfer, if this member is the leader.
     pub(crate) fn stop_leading(&mut self, effects: &mut Effects<Message>) {
         if let State::Leader(leading) = &mut self.state {
             leading.reads.refuse_all(effects);
@@ -287,10 +286,10 @@ impl Raft {
         }
     }
 
-    /// Takes note of a message from the leader of `term`. Returns `false` if the message needs no further handling.
+    /// Checks the term of a message from a leader, and follows that leader. Returns `false` if the caller must ignore the message.
     pub(crate) fn hear_leader(&mut self, from: NodeId, term: Term, effects: &mut Effects<Message>) -> bool {
         if term < self.term {
-            // An old leader learns of the later term from the answer. So does the current leader, if only this member's term is ahead.
+            // The response informs the stale leader of the later term, even if only this member has reached that term.
             let priority = self.options.priority;
             self.send(from, Body::Heard { round: ReadRound::default(), priority }, effects);
             return false;

@@ -8,7 +8,7 @@ use crate::raft::Raft;
 use crate::{Body, Message};
 
 impl Raft {
-    /// The leader of this term sends entries that follow `prev`, or asks whether the log agrees there.
+    /// Handles `AppendEntries` from the leader of the current term. Without entries, the message probes whether the logs match at `prev`.
     pub(crate) fn on_append(
         &mut self,
         from: NodeId,
@@ -19,14 +19,14 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) {
         if !self.is_well_formed(prev, prev_generation, entries) {
-            return; // no correct leader sends this: it counts as lost
+            return; // a correct leader never sends this message, so treat it as lost
         }
         let here = self.log.generation_at(prev);
         if prev <= self.commit && here.is_some_and(|here| here != prev_generation) {
             self.contradicted(prev, effects);
             return;
         }
-        // Up to the commit index every leader's log agrees with this one (leader completeness), compacted or not.
+        // Up to the commit index, this log matches every leader's log (leader completeness), even where it is compacted.
         if prev > self.commit && here != Some(prev_generation) {
             let (hint, hint_term) =
                 self.log.last_within(prev.min(self.log.last()), crate::Term(prev_generation.round));
@@ -36,7 +36,7 @@ impl Raft {
         if !self.take_entries(entries, effects) {
             return;
         }
-        // Only what this message covers is acknowledged, never entries of this member's own behind it.
+        // Acknowledge only the entries that this message covers, never later entries that happen to be in the local log.
         let covered = prev.plus(entries.len() as u64);
         let mut matched = covered.max(self.commit);
         if mutated("raft/ack-of-the-own-tail") {
@@ -54,7 +54,7 @@ impl Raft {
         self.commit_upto(commit.min(matched), effects);
     }
 
-    /// Appends what is new. Returns `false` when the leader contradicts what is committed.
+    /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if the leader contradicts a committed entry.
     fn take_entries(&mut self, entries: &mut [Entry], effects: &mut Effects<Message>) -> bool {
         let now = self.timers.now;
         let known = |entry: &&Entry| {
@@ -70,7 +70,7 @@ impl Raft {
             self.contradicted(first.index, effects);
             return false;
         }
-        // Only a conflict removes entries: an old message must not truncate what newer ones appended.
+        // Truncate only on a conflict, so that a delayed message cannot remove the entries of newer messages.
         let mut may_change_members = first.index <= self.log.last();
         if may_change_members {
             self.log.write(now, Op::TruncateFrom(first.index), effects);
@@ -86,7 +86,7 @@ impl Raft {
         true
     }
 
-    /// The leader reports everything up to `commit` as committed. That counts only if the log holds that very entry.
+    /// Advances the commit index to the leader's `commit`, but only if the local entry at that index has `generation`.
     pub(crate) fn learn_commit(
         &mut self,
         commit: Index,
@@ -98,7 +98,7 @@ impl Raft {
         }
     }
 
-    /// Whether a leader could have sent this: entries without a gap, their terms not falling, none beyond its own.
+    /// Returns whether a correct leader could have sent `entries`: they have no gap, and their terms neither decrease nor exceed the current term.
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
         let (mut index, mut generation) = (prev, prev_generation);
         let follow = entries.iter().all(|entry| {

@@ -1,12 +1,12 @@
-//! [`HardState`]: what must survive a crash besides the log, written as one record.
+//! [`HardState`]: the persistent term and vote, written as a single record.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::NodeId;
 
 use crate::Term;
 
-/// Term and vote. Always written together: if the term were durable without the vote cast in it, this member
-/// could vote twice (hashicorp/raft#661).
+/// The current term and the vote cast in it. Both are written atomically, because a member that persisted the term without the vote could
+/// vote twice (hashicorp/raft#661).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct HardState {
     pub(crate) term: Term,
@@ -25,7 +25,7 @@ impl HardState {
         out.freeze()
     }
 
-    /// `None` when these bytes are no hard state of this version.
+    /// Decodes a hard state. Returns `None` if the bytes are invalid or have another version.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let from = &mut bytes;
         let version = from.try_get_u8().ok()?;

@@ -1,5 +1,5 @@
-//! The laws of Raft as asserts, in three forms: of one state, of one step, of a whole cluster. The five safety
-//! properties are those of the thesis' figure 3.2.
+//! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They include the 5 safety properties of the
+//! thesis' figure 3.2.
 
 use consensus_api::{Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog};
 
@@ -8,7 +8,7 @@ use crate::membership;
 use crate::progress::Peer;
 use crate::raft::{Leadership, Raft, State};
 
-/// Panics unless this state on its own is sound.
+/// Asserts the invariants of a single state, and returns the number of invariants checked.
 pub(crate) fn check(raft: &Raft) -> u64 {
     let mut laws = Invariants::default();
     check_bounds(raft, &mut laws);
@@ -65,8 +65,7 @@ fn check_log(log: &TrackedLog, laws: &mut Invariants) {
     }
 }
 
-/// Along a log every change of voters passes through a joint membership of the old ones and the new ones (thesis,
-/// section 4.3).
+/// Asserts that every change of voters in the log passes through a joint membership of the old and new voters (thesis, section 4.3).
 fn check_memberships(log: &TrackedLog, laws: &mut Invariants) {
     let snapshot = log.snapshot().map(|mark| (mark.index, mark.membership.clone()));
     let entries = log.memberships().iter();
@@ -75,7 +74,7 @@ fn check_memberships(log: &TrackedLog, laws: &mut Invariants) {
     for (index, next) in known {
         let start = snapshot.as_ref().filter(|(at, _)| before.is_none() && *at < index);
         let before_it = before.take().or_else(|| start.map(|(_, membership)| membership.clone()));
-        // A member that waited to be added begins with an empty membership.
+        // A joining node starts with an empty membership.
         if let Some(old) = before_it.filter(|old| !old.voters().is_empty()) {
             let follows = if next.is_joint() {
                 !old.is_joint() && next.outgoing() == old.voters()
@@ -126,7 +125,7 @@ fn check_peer(raft: &Raft, peer: &Peer, laws: &mut Invariants) {
     laws.hold(last.next() == peer.next, "what is sent is matched or on its way");
 }
 
-/// Panics unless `after` may follow `before` in one step.
+/// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
 pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     let mut laws = Invariants::default();
     laws.hold(before.node == after.node, "a member keeps its id");
@@ -183,7 +182,7 @@ fn check_leading_step(
     for peer in &old.peers {
         let Some(later) = new.peer(peer.id) else { continue };
         if peer.has_another_disk(later.store) || peer.leaving.is_some() && later.leaving.is_none() {
-            continue; // or was added again, and begins anew
+            continue; // the peer was replaced or added again, which resets its progress
         }
         laws.hold(peer.matched <= later.matched, "what a peer acknowledged stays acknowledged");
         laws.hold(peer.round <= later.round, "what a peer confirmed stays confirmed");
@@ -194,7 +193,7 @@ fn check_leading_step(
     }
 }
 
-/// Panics unless these states of one cluster's members may exist together.
+/// Asserts the invariants between simultaneous states of a cluster's members, and returns the number of invariants checked.
 pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
     let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
@@ -225,7 +224,7 @@ pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
 
 fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], laws: &mut Invariants) {
     for member in members.iter().filter(|member| member.node != leader.node) {
-        // What a member knows to be committed was committed in its own term at the latest.
+        // An entry that a member knows to be committed was committed no later than in the member's current term.
         if member.term <= leader.term {
             laws.hold(
                 leader.log.last() >= member.commit && agree_up_to(&leader.log, &member.log, member.commit),
@@ -253,7 +252,7 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], la
                     && agree_up_to(&leader.log, &member.log, leader.commit)
             })
         };
-        // A membership that is not committed may have come into force since.
+        // An uncommitted membership may have become active after the commit, so the quorum of either membership counts.
         let held = leader.membership().quorum_holds(holds)
             || (leader.log.membership_as_of(leader.commit, &leader.initial_members))
                 .is_ok_and(|membership| membership.quorum_holds(holds));
@@ -261,14 +260,14 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], la
     }
 }
 
-/// Whether two logs have the same entries up to `upto`, as far as both still know them.
+/// Returns whether 2 logs have the same entries up to `upto`, ignoring entries that either log has compacted or lacks.
 fn agree_up_to(one: &TrackedLog, other: &TrackedLog, upto: Index) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = upto.min(one.last()).min(other.last());
     steps(one, other, from, upto).all(|(_, one, other)| one == other)
 }
 
-/// Whether two logs agree everywhere below the highest entry they agree on.
+/// Returns whether 2 logs satisfy log matching: they are equal everywhere below the highest index at which they match.
 fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = one.last().min(other.last());
@@ -279,7 +278,7 @@ fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     })
 }
 
-/// The generations of both logs, at `from` and wherever one of them changes up to `upto`.
+/// Returns the generations of both logs at `from`, and at each index up to `upto` where the generation of either log changes.
 fn steps<'a>(
     one: &'a TrackedLog,
     other: &'a TrackedLog,

@@ -1,102 +1,103 @@
-//! Raft as a pure state machine: events in, effects out.
+//! Raft as a pure (sans-I/O) state machine.
 //!
-//! [`Raft`] implements [`consensus_api::Engine`]. It has no clock, no disk, no network and no threads, and holds no
-//! payloads: it knows the shape of the log, and names the ranges that are to be sent.
+//! [`Raft`] implements [`consensus_api::Engine`], and is configured with [`RaftConfig`]. The engine has no clock, disk, network or threads.
+//! It holds only a summary of the log, without payloads, and names the index ranges that the node must send.
 //!
-//! # Raft in a page
+//! # The protocol
 //!
-//! Time is divided into **terms**, and each has at most one **leader**. The leader puts entries into its log and sends
-//! them to the followers; an entry that a quorum holds durably is **committed**, and with it all before it.
+//! Time is divided into **terms**, each with at most 1 **leader**. The leader appends entries to its log and replicates them to the
+//! followers. An entry that a quorum has stored durably is **committed**, together with all earlier entries.
 //!
 //! ```text
-//!               silence                quorum would               quorum votes
+//!           election timeout           wins pre-vote              wins vote
 //!   follower ────────────► pre-candidate ──────────► candidate ──────────────► leader
 //!      ▲                                                                         │
 //!      └─────────────────────────────────────────────────────────────────────────┘
-//!          a later term; for the leader also: no answer from a quorum, or a disk that hangs
+//!          a later term; for the leader also: no response from a quorum, or a stalled disk
 //! ```
 //!
-//! *Elections.* A follower that gets no message of a leader for a random time asks whether it would be elected (*pre-vote*), and only then
-//! begins a new term and asks for votes. A member votes once per term, only for a candidate whose log is at least as up to date as its own,
-//! and not at all while a leader is active. So the elected member has every committed entry: the candidate's quorum and the entry's share a
-//! member. A leader without answers from a quorum steps down.
+//! *Elections.* After a randomized timeout without leader contact, a follower runs a *pre-vote*. Only if it wins does it start a new term and
+//! request votes. A member votes once per term, only for a candidate whose log is at least as up to date as its own, and never while it has
+//! a live leader. The new leader therefore has every committed entry, because the quorum of the election intersects the quorum of the
+//! entry. A leader that gets no responses from a quorum steps down (*check-quorum*).
 //!
-//! *Replication.* Each message of entries names the entry before them; a follower takes them only if it has that one, and then its log
-//! agrees with the leader's up to the last. What conflicts is removed. A refusal says how far back the logs may agree, so that a whole term
-//! is skipped at a time. Entries are sent ahead of their acknowledgements, as far as a window in frames and bytes allows; after a loss the
-//! leader probes for where to continue. Heartbeats travel in a lane of their own.
+//! *Replication.* Each append names the entry that precedes its entries. A follower accepts the append only if it has that entry, and
+//! truncates any conflicting suffix. A rejection carries a hint that lets the leader skip a whole conflicting term. The leader pipelines
+//! appends within a window of frames and bytes. After a loss, the leader probes for the follower's match index. Heartbeats use a
+//! higher-priority lane than entries.
 //!
-//! *Commit.* The leader commits by counting only entries of its own term, and counts itself only once its own disk has them. A new leader
-//! therefore begins with an empty entry, which commits everything before it.
+//! *Commit.* The leader commits only entries of its own term by counting replicas, and counts itself only once the entry is on its own disk.
+//! A new leader therefore begins with a no-op entry, which commits all earlier entries.
 //!
-//! *Reads.* A read takes the commit index and waits until a quorum has answered a message that was sent after the read began. One round of
-//! messages confirms all reads that have gathered; entries on their way carry it. With leases (an option) a lease read is answered at once,
-//! as long as a quorum that answered lately still refuses to elect another leader.
+//! *Reads.* A read takes the commit index as its *read index*, and waits until a quorum has responded to a message sent after the read began.
+//! A single round of messages confirms all pending reads, and is piggybacked on appends where possible. With the optional *leader lease*, a
+//! lease read completes immediately while a quorum that responded recently still rejects other candidates.
 //!
-//! *Crashes.* Term and vote are written as one record. A vote, an acknowledgement and a candidate's request are sent only once what they
-//! assert is durable, and not at all if a later term has begun meanwhile.
+//! *Crashes.* Term and vote are written as a single record. A vote, an acknowledgement or a vote request is sent only once the state that it
+//! asserts is durable, and is dropped if a later term has begun meanwhile.
 //!
-//! *Snapshots.* A follower that lacks what the leader has compacted needs a snapshot; the node transfers it, and the engine takes it as the
-//! log up to its last entry.
+//! *Snapshots.* A follower that lacks entries that the leader has compacted needs a snapshot. The node transfers the snapshot, and the
+//! follower's engine replaces the covered prefix of its log.
 //!
-//! *Membership.* A configuration counts from the moment it is appended, and no longer once it is truncated. New voters receive the log as
-//! learners until they have caught up; then old and new voters decide together (*joint consensus*), and once that is committed, the new
-//! ones alone. A leader that lost its vote transfers leadership.
+//! *Membership.* A membership is active as soon as it is appended, and is rolled back if its entry is truncated. New voters first catch up
+//! as learners. The old and new voters then decide together (*joint consensus*), and once the joint membership is committed, the new voters
+//! decide alone. A leader that was removed from the voters transfers leadership.
 //!
-//! *Leadership transfer.* On request, a leader takes no more proposals, completes its successor's log, and has it start an election at
-//! once.
+//! *Leadership transfer.* The leader stops accepting proposals, brings the target's log up to date, and sends `TimeoutNow` to the target.
 //!
-//! # Where this departs from the thesis
+//! # Differences from the thesis
 //!
-//! The reference is Diego Ongaro, *Consensus: Bridging Theory and Practice* (2014), "the thesis" in all comments.
+//! The reference is Diego Ongaro, *Consensus: Bridging Theory and Practice* (2014), called "the thesis" in all comments.
 //!
-//! * Heartbeats are a message of their own rather than empty appends, so that they never wait behind entries. They carry the commit index
-//!   with that entry's generation: a follower that has this very entry has all before it, too.
-//! * Snapshots are transferred by the node, not in messages of Raft; the node reports to the engine that one has arrived. That is not an
-//!   acknowledgement: the leader probes the follower's log.
-//! * A leader whose own disk hangs steps down. The thesis would let it continue, by the disks of the others.
-//! * A member that is no voter in its newest membership starts elections only as long as that membership is not known to be committed.
-//!   Until then it may be the only member that can be elected (thesis, section 4.2.2).
-//! * Once the leader of a term is known, votes for other candidates of that term are refused, which the thesis does not require: they could
-//!   not win.
-//! * A second leader in one term, or a leader that contradicts a committed entry, cannot exist under the assumptions of the protocol.
-//!   Rather than to trust one of the two, the engine stops with an error.
+//! * Heartbeats are separate messages instead of empty appends, so that they never queue behind entries. A heartbeat carries the commit index
+//!   with the generation of that entry: a follower that has the same entry also has all earlier entries.
+//! * The node transfers snapshots outside of Raft's messages, and reports the result to the engine. That report is not an acknowledgement:
+//!   the leader probes the follower's log afterwards.
+//! * A leader whose own disk is stalled steps down. In the thesis, the leader could continue to commit on the followers' disks.
+//! * A member that is not a voter in its newest membership campaigns only while that membership is not known to be committed. Until then it
+//!   may be the only member that can be elected (thesis, section 4.2.2).
+//! * Once the leader of a term is known, a member rejects other candidates of that term, which could not win anyway.
+//! * A second leader in a term, or a leader that contradicts a committed entry, is impossible under the protocol's assumptions. If either
+//!   occurs, the engine stops with an error.
+//! * There are no single-server changes (section 4.1). Every change of voters uses joint consensus.
+//! * Removed members receive heartbeats and entries for a while, so that they learn of their removal and do not campaign.
 //!
-//! * Changes of one voter at a time (section 4.1) are not made: every change of voters goes through a joint membership.
-//! * Removed members still get heartbeats and entries for a while, so that they learn of their removal and start no elections.
+//! # Partial network partitions
 //!
-//! # On networks that carry only some links
+//! The table shows the 3 scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023), simulated in virtual time with an election timeout of 1 to 2 s and
+//! 12 runs per case (`partitions` in the protocol tests).
 //!
-//! The three cases of Omni-Paxos (Ng, Haridi, Carbone 2023), on three members and five, in virtual time
-//! (`partitions` in the protocol tests; election timeout 1 to 2 s; twelve runs of each case):
+//! | scenario | 3 members | 5 members |
+//! |---|---|---|
+//! | quorum loss: all members reach only a hub | The leader stays. | The hub is elected after 2 to 3 s. It follows the old leader until check-quorum deposes that leader after 1 s. |
+//! | constrained election: as above, and the hub lacks the newest entries | The other remaining member is elected within 1 timeout. | **No member can be elected** until another link is restored. The members with the newest entries reach no quorum, and the other members get no votes. |
+//! | chained: each member reaches only its neighbours | The leader stays. | A member that reaches a quorum, and whose neighbours have no leader, is elected within 1 timeout and stays leader. |
 //!
-//! | | what happens |
+//! A member that does not reach the leader lags until it does, because only the leader sends entries.
+//!
+//! These limits are inherent in Raft: the election restriction is what guarantees leader completeness. Multi-Paxos recovers from more
+//! partial partitions.
+//!
+//! [`incidents`] lists bugs of other Raft implementations, with the tests that would catch each bug here.
+//!
+//! # Source layout
+//!
+//! | module | content |
 //! |---|---|
-//! | quorum loss: all reach one hub only | of three the leader stays; of five the hub leads after 2 to 3 s: it follows the old leader until that one, after 1 s, notices that no quorum answers |
-//! | constrained: so, and the hub lacks the newest entries | of three the other one leads, within one timeout; of five **no member can**, until one link more is back: the members with the newest entries reach no quorum, and the others get no votes |
-//! | chained: each reaches its neighbours only | of three the leader stays; of five one that reaches a quorum, and whose neighbours have no leader, leads within one timeout; then it stays. A member that does not reach the leader lags until it does: only a leader sends entries |
-//!
-//! That is the protocol's design, not an accident: the vote's condition is what makes a leader's log complete. Where links
-//! fail one by one, Multi-Paxos recovers from more.
-//!
-//! [`incidents`] lists what went wrong elsewhere, and which test would catch it here.
-//!
-//! # Where things are
-//!
-//! | module | chapter |
-//! |---|---|
-//! | `raft` | state, dispatch of events |
-//! | `recovery` | start from log and snapshot |
-//! | `election` | timeouts, pre-votes, votes, first steps of a leader |
-//! | `replication`, `progress` | the leader's side: what to send to whom, the commit rule |
-//! | `following` | the follower's side: consistency, conflicts |
-//! | `reads` | linearizable reads |
-//! | `membership`, `change` | which configuration counts; how it is changed |
+//! | `raft` | the engine's state, and the dispatch of events |
+//! | `recovery` | startup from the log and the snapshot |
+//! | `election` | timeouts, pre-vote, voting, becoming leader |
+//! | `replication`, `progress` | the leader's side of replication, and the commit rule |
+//! | `follower` | the follower's side of replication: consistency check and conflicts |
+//! | `reads` | read index and lease reads |
+//! | `membership`, `change` | the active membership; membership changes |
 //! | `transfer` | leadership transfer |
-//! | `snapshot`, `options` | snapshots, options |
-//! | `log`, `hard_state` | questions to the log; term and vote on disk |
+//! | `snapshot` | installing snapshots |
+//! | `quiescence` | idle groups on a host |
+//! | `log`, `hard_state` | queries on the log; the persistent term and vote |
 //! | `messages` | the messages between members, and their encoding |
-//! | `invariants` | the laws, as asserts |
+//! | `config` | the configuration |
+//! | `invariants` | the invariants, as assertions |
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]

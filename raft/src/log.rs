@@ -1,22 +1,22 @@
-//! [`Terms`]: what Raft asks of its log.
+//! [`RaftLog`]: the Raft-specific operations on a [`TrackedLog`].
 
 use consensus_api::{Effects, Entry, Generation, Index, Op, Run, Time, TrackedLog};
 
 use crate::{Message, Term};
 
-/// A log without holes, along which terms never fall.
+/// Operations on a Raft log, which has no holes and whose terms never decrease.
 pub(crate) trait Terms {
     fn last_term(&self) -> Term;
 
-    /// Whether the log has an entry of this generation at `index`. If so it agrees with every log that does, up to there (log matching;
-    /// thesis, section 3.5).
+    /// Returns whether the entry at `index` has `generation`. If so, the log matches every other such log up to `index` (log matching; thesis,
+    /// section 3.5).
     fn agrees_at(&self, index: Index, generation: Generation) -> bool;
 
-    /// The last entry at or below `index` whose term is not above `term`. Of the compacted part nothing is known: then the last compacted
-    /// entry means "further back than this log reaches".
+    /// Returns the index and term of the last entry at or below `index` whose term is at most `term`. If the search reaches the compacted
+    /// prefix, the result is an upper bound below the compaction point.
     fn last_within(&self, index: Index, term: Term) -> (Index, Term);
 
-    /// Appends an entry behind the last.
+    /// Appends an entry after the last entry.
     fn append(&mut self, now: Time, entry: Entry, effects: &mut Effects<Message>);
 }
 

@@ -1,4 +1,4 @@
-//! Which membership is in force, and what follows from it for this member.
+//! The active membership, and its consequences for campaigning and for the leader's peers.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -11,13 +11,13 @@ use crate::log::Terms as _;
 use crate::progress::Peer;
 use crate::raft::{Raft, State};
 
-/// The newest membership in the log, committed or not; else the snapshot's; else the initial one. An uncommitted one is rolled back by
-/// truncating its entry.
+/// Returns the active membership: the newest membership in the log, committed or not, else the snapshot's membership, else
+/// `initial_members`. Truncating an uncommitted membership entry therefore rolls the membership back.
 pub(crate) fn in_force(log: &TrackedLog, initial_members: &Membership) -> Result<Membership, String> {
     log.membership_as_of(log.last(), initial_members)
 }
 
-/// The entry that holds that membership, or the last one of the snapshot.
+/// Returns the position of the active membership's entry, or of the snapshot's last entry, or 0 for the initial membership.
 pub(crate) fn recorded_at(log: &TrackedLog) -> (Index, Generation) {
     match (log.memberships().last(), log.snapshot()) {
         (Some(entry), _) => (entry.index, entry.generation),
@@ -27,14 +27,15 @@ pub(crate) fn recorded_at(log: &TrackedLog) -> (Index, Generation) {
 }
 
 impl Raft {
-    /// Whether this member is a quorum by itself.
+    /// Returns whether this member is a quorum by itself.
     pub(crate) fn is_only_voter(&self) -> bool {
         self.membership.quorum_holds(|member| member == self.node)
     }
 
-    /// Whether this member may start an election: it is a voter, or was one before a membership that is not known to be committed. The
-    /// voters that such a membership removes may be the only ones that hold it, and then no other member could be elected (thesis, section
-    /// 4.2.2).
+    /// Returns whether this member may campaign: it is a voter, or an uncommitted membership removed it from the voters.
+    ///
+    /// The removed voters may be the only members that hold the uncommitted membership, and then no other member could be elected (thesis,
+    /// section 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         self.membership.is_voter(self.node)
             || self.is_membership_open()
@@ -44,15 +45,15 @@ impl Raft {
                     .is_ok_and(|before| before.is_voter(self.node))
     }
 
-    /// Whether a membership is committed but not yet applied. Until it is, this member starts no election: it might lead under one
-    /// configuration while the program around it still uses another (tikv/raft-rs#226).
+    /// Returns whether a membership is committed but not yet applied. Until it is applied, this member does not campaign, because it could lead
+    /// under a different membership than the application uses (tikv/raft-rs#226).
     pub(crate) fn has_unapplied_membership(&self) -> bool {
         let newest_committed = self.log.memberships().iter().rev().find(|entry| entry.index <= self.commit);
         newest_committed.is_some_and(|entry| entry.index > self.applied)
     }
 
-    /// Brings the membership in force up to date after a change of the log, for which a configuration counts from the
-    /// moment it is appended, and no longer once it is truncated (thesis, section 4.1).
+    /// Updates the active membership after a change of the log. A membership is active as soon as it is appended, and is rolled back if its
+    /// entry is truncated (thesis, section 4.1).
     pub(crate) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
         let at = recorded_at(&self.log);
         if at == self.membership_at {
@@ -64,12 +65,12 @@ impl Raft {
         }
         self.membership_at = at;
         self.refresh_peers();
-        // A quorum may be smaller now, and have what a larger one still lacked (raft-rs#363).
+        // A smaller quorum may already have the entries and confirmations that the old quorum lacked (raft-rs#363).
         self.advance_leader_commit(effects);
         self.answer_reads(effects);
     }
 
-    /// Appends a membership to the log of this leader. From now on it counts.
+    /// Appends a membership to this leader's log, which makes the membership active.
     pub(crate) fn append_membership(
         &mut self,
         proposal: ProposalId,
@@ -82,7 +83,8 @@ impl Raft {
         self.refresh_membership(effects);
     }
 
-    /// A leader sends to every member; and for a while to removed ones, so that they learn of their removal and start no elections.
+    /// Updates the leader's peers to the active membership. Removed members remain peers for a while, so that they learn of their removal and
+    /// do not campaign.
     fn refresh_peers(&mut self) {
         let Self { node, membership, log, timers, state: State::Leader(leading), .. } = self else { return };
         let peers = &mut leading.peers;
@@ -93,7 +95,7 @@ impl Raft {
                 Ok(at) => {
                     let mut is_replaced = peers[at].has_another_disk(store);
                     is_replaced &= !mutated("raft/peer-outlives-its-disk");
-                    // If it was added again it may have another disk, too, and then nothing that was known of it holds.
+                    // A member that was added again may also have a different store, so its old progress is invalid.
                     if is_replaced || peers[at].leaving.is_some() {
                         peers[at] = anew;
                     }
@@ -107,7 +109,7 @@ impl Raft {
         }
     }
 
-    /// Forgets removed members that know of their removal, or have had the time to learn of it.
+    /// Drops the removed peers that have learned of their removal, or were removed at least the maximum election timeout ago.
     pub(crate) fn forget_leaving_peers(&mut self) {
         let Self { membership_at, timers, state: State::Leader(leading), .. } = self else { return };
         let patience = timers.timing.election_timeout_max;
@@ -116,7 +118,7 @@ impl Raft {
         leading.peers.retain(|peer| peer.leaving.is_none_or(|since| !knows(peer) && !late(since)));
     }
 
-    /// The best successor of this leader, among the voters that answered lately: by priority, then by log.
+    /// Returns the best target for a leadership transfer among the voters that responded recently, by priority and then by match index.
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
         let State::Leader(leading) = &self.state else { return None };
         let alive = |peer: &&Peer| !self.timers.is_long_ago(peer.contact.0);

@@ -7,17 +7,17 @@ use consensus_api::{DurableState, Generation, Index, Lane, MessageError, NodeId,
 
 use crate::election::Candidacy;
 
-/// Counts elections. At most one leader per term.
+/// A Raft term: the election counter. Each term has at most 1 leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Term(pub u64);
 
 impl Term {
-    /// The term after this one; `None` once numbers run out, which only damage can bring about.
+    /// Returns the next term, or `None` on overflow, which only corruption can cause.
     pub(crate) fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The state of a disk in this term whose log reaches `index`. A disk does not record the leader of its term.
+    /// Returns the durable state of a member in this term whose log reaches `index`. The node is 0, because the leader is not persisted.
     pub(crate) const fn durable_at(self, index: Index) -> DurableState {
         DurableState::new(Generation::new(self.0, NodeId(0)), index)
     }
@@ -29,88 +29,88 @@ impl fmt::Debug for Term {
     }
 }
 
-/// A message from one member to another.
+/// A Raft message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
-    /// The sender's term. In a pre-vote's request and its grant: the term that the candidate would begin.
+    /// The sender's term. A pre-vote request and its grant instead carry the term that the candidate would start.
     pub term: Term,
-    /// The content.
+    /// The kind of the message, with its fields.
     pub body: Body,
 }
 
-/// The kinds of message.
+/// The kinds of Raft messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Body {
-    /// Asks for a vote.
+    /// A request for a vote or pre-vote.
     RequestVote {
-        /// Why it asks for votes.
+        /// The kind of the election.
         candidacy: Candidacy,
-        /// The candidate's last entry.
+        /// The index of the candidate's last entry.
         last: Index,
-        /// That entry's term.
+        /// The term of the candidate's last entry.
         last_term: Term,
     },
-    /// Answers [`RequestVote`](Self::RequestVote).
+    /// The response to [`RequestVote`](Self::RequestVote).
     Vote {
-        /// Answers a pre-vote.
+        /// Whether the request was a pre-vote.
         pre: bool,
-        /// Whether the vote is given.
+        /// Whether the vote is granted.
         granted: bool,
     },
-    /// Replicates: the entries beside this message follow `prev`. Without entries it asks whether the log agrees at
-    /// `prev`.
+    /// Raft's `AppendEntries`: the entries sent with this message follow `prev`. Without entries, the message probes whether the logs match
+    /// at `prev`.
     Append {
-        /// The entry before those sent.
+        /// The index that precedes the sent entries.
         prev: Index,
-        /// Its generation.
+        /// The generation of the entry at `prev`.
         prev_generation: Generation,
         /// The leader's commit index.
         commit: Index,
-        /// The newest read.
+        /// The number of the leader's newest read.
         round: ReadRound,
     },
-    /// Answers [`Append`](Self::Append): the log agrees with the leader's up to `matched`, durably.
+    /// The positive response to [`Append`](Self::Append): the follower has durably stored the leader's log up to `matched`.
     Accepted {
-        /// The last entry known to agree.
+        /// The follower's match index.
         matched: Index,
-        /// As in the message answered.
+        /// The `round` of the request.
         round: ReadRound,
     },
-    /// Answers [`Append`](Self::Append): the log does not agree at `prev`.
+    /// The negative response to [`Append`](Self::Append): the logs do not match at `prev`.
     Rejected {
-        /// As in the message answered.
+        /// The `prev` of the request.
         prev: Index,
-        /// The last entry, at or below `prev`, that may agree.
+        /// The last index at or below `prev` at which the logs may match.
         hint: Index,
-        /// That entry's term.
+        /// The term of the follower's entry at `hint`.
         hint_term: Term,
-        /// As in the message answered.
+        /// The `round` of the request.
         round: ReadRound,
     },
-    /// The leader is active. Never waits behind entries.
+    /// The leader's heartbeat, which never queues behind entries.
     Heartbeat {
-        /// As much as is committed and known to be in the receiver's log.
+        /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// The generation of the entry at `commit`: a log that has it there agrees up to there.
+        /// The generation of the entry at `commit`. A log with the same entry matches the leader's log up to `commit`.
         commit_generation: Generation,
-        /// The newest read.
+        /// The number of the leader's newest read.
         round: ReadRound,
     },
-    /// Answers [`Heartbeat`](Self::Heartbeat), or any message from a leader of an earlier term, which learns of the later one from it.
+    /// The response to [`Heartbeat`](Self::Heartbeat). Also sent for any message from a stale leader, to inform it of the later term.
     Heard {
-        /// As in the message answered.
+        /// The `round` of the request.
         round: ReadRound,
-        /// The sender's [`Options::priority`](crate::Options::priority).
+        /// The sender's [`RaftConfig::priority`](crate::RaftConfig::priority).
         priority: u8,
     },
-    /// The commit index has advanced, and no entries are on their way that would carry it. Not answered.
+    /// A new commit index that no append could piggyback. Has no response.
     Commit {
-        /// As in [`Heartbeat`](Self::Heartbeat).
+        /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// As in [`Heartbeat`](Self::Heartbeat).
+        /// The generation of the entry at `commit`.
         commit_generation: Generation,
     },
-    /// The leader transfers leadership: the receiver starts an election now. Not answered.
+    /// The leader's request that the target of a leadership transfer campaign immediately. Has no response.
     TimeoutNow,
 }
 

@@ -1,22 +1,23 @@
-//! [`RaftConfig`]: the options of this engine alone.
+//! [`RaftConfig`]: the Raft-specific configuration.
 
 use std::time::Duration;
 
 use consensus_api::options;
 
 options! {
-    /// What can be set for Raft beyond what all engines share.
+    /// The Raft-specific configuration. Settings that all engines share, such as timeouts, belong to the node's configuration.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct RaftConfig {
-        /// How long new voters may take to catch up. After that, the change of membership is undone. The default is as long as a large
-        /// snapshot takes. A new voter that does not answer for five times the longest election timeout ends the change sooner.
+        /// The time that new voters have to catch up before the membership change is rolled back. The default allows for a large snapshot. A new
+        /// voter that does not respond for 5 times the maximum election timeout aborts the change sooner.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
-        /// Which member should lead: a leader transfers leadership to a voter of higher priority once that one has caught up.
+        /// The leadership priority of this member. A leader transfers leadership to a voter with a higher priority once that voter has caught up.
         priority: u8 = [0] in [0 ..= 255],
-        /// Answers lease reads from a lease, without asking other members, if the clocks of any two members drift apart by at most so many
-        /// parts in a million. If it is not set, they are linearizable reads. All members must be given the same, and the same election
-        /// timeouts, because a lease depends on how long the others wait; 1000 is more than ordinary clocks need. A clock that stops breaks
-        /// this, as on a machine that is suspended or migrated while it runs; a process that is paused does not (`docs/deployment.md`).
+        /// The maximum clock drift between any 2 members, in parts per million. Setting it enables leader leases, which serve lease reads without
+        /// contacting other members. Without it, lease reads use the read index protocol. 1000 is more than ordinary clocks need.
+        ///
+        /// All members must have the same value and the same election timeouts, because a lease depends on how long the other members wait. A clock
+        /// that stops, as on a machine that is suspended or live-migrated, makes leases unsafe. A paused process does not (`docs/deployment.md`).
         lease_drift_ppm_max: Option<u32> = [None] in [0 ..= 499_999],
     }
 }

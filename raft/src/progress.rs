@@ -1,64 +1,64 @@
-//! [`Peer`]: what a leader knows of one other member, and how it may send to it.
+//! [`Peer`]: the leader's replication progress and flow control for another member.
 
 use consensus_api::{
     FlowLimits, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, UnhashedTime, Window,
 };
 
-/// What a leader knows of one other member.
+/// The leader's replication progress for another member, like `Progress` in etcd. The [`ProgressState`] changes as follows:
 ///
 /// ```text
-///            accepted                      next entry compacted
-///   Probe ──────────────► Stream      Probe, Stream ──────────► Snapshot
-///     ▲                      │                                     │
-///     └──────────────────────┘                                     │
-///      rejected, unreachable          Probe ◄──────────────────────┘ sent, failed
+///            accepted                         next entry compacted
+///   Probe ──────────────► Replicate   Probe, Replicate ──────────► Snapshot
+///     ▲                      │                                        │
+///     └──────────────────────┘                                        │
+///      rejected, unreachable          Probe ◄─────────────────────────┘ sent, failed
 /// ```
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
-    /// The disk whose log is described here, if it is known.
+    /// The store that this progress refers to, if known.
     pub(crate) store: Option<StoreId>,
-    /// Its log agrees up to here, durably.
+    /// The match index: the peer has durably stored the leader's log up to this index.
     pub(crate) matched: Index,
-    /// The next entry to send.
+    /// The index of the next entry to send.
     pub(crate) next: Index,
     pub(crate) flow: Flow,
-    /// Entries were requested from the log, and it is not yet known whether they were sent. At most one such request at a time.
+    /// Whether the engine has asked the node to send entries, and still awaits `Event::Sent` or `Event::Loaded`. Prevents a second request.
     pub(crate) filling: bool,
-    /// An answer was expected when the last heartbeat left, and has not come since.
+    /// Whether an acknowledgement was outstanding at the last heartbeat and has not arrived since.
     pub(crate) stalled: bool,
     /// The commit index last sent.
     pub(crate) commit_sent: Index,
-    /// The newest read it has confirmed the leadership for.
+    /// The newest read round that the peer has echoed.
     pub(crate) round: ReadRound,
-    /// The newest read it was asked to confirm.
+    /// The newest read round that was sent to the peer.
     pub(crate) asked: ReadRound,
-    /// When its last message came, or the last pulse of its host.
+    /// The time of the peer's last message or host heartbeat.
     pub(crate) contact: UnhashedTime,
-    /// When its last message came.
+    /// The time of the peer's last message.
     pub(crate) answered: UnhashedTime,
-    /// Its priority, as it reports.
+    /// The leadership priority that the peer reported.
     pub(crate) priority: u8,
-    /// Since when it is removed; it gets messages until it knows.
+    /// The time at which the peer was removed from the membership. The peer receives messages until it learns of its removal.
     pub(crate) leaving: Option<UnhashedTime>,
 }
 
-/// How a leader may send to a peer.
+/// The replication mode of a peer.
 #[derive(Clone, Hash, Debug)]
 pub(crate) enum Flow {
-    /// It is not known where the logs agree: one message at a time, until one is accepted.
+    /// The match index is unknown. The leader sends 1 append at a time until the peer accepts an append.
     Probe {
-        /// A message is on its way.
+        /// Whether a probe is in flight.
         waiting: bool,
     },
-    /// Entries are sent ahead of their acknowledgement, as far as the window allows.
+    /// The leader pipelines appends, as far as the window allows.
     Stream(Window),
-    /// The log no longer holds what the peer lacks: it waits for a snapshot.
+    /// The peer lacks compacted entries, and waits for a snapshot.
     Snapshot,
 }
 
 impl Peer {
-    /// A peer of a new leader, whose log ends before `next`.
+    /// Creates the progress of a peer whose log is unknown. Probing starts at `next`.
     pub(crate) fn new((id, store): (NodeId, Option<StoreId>), next: Index, now: Time) -> Self {
         Self {
             id,
@@ -78,12 +78,12 @@ impl Peer {
         }
     }
 
-    /// Whether it has another disk than the one described here.
+    /// Returns whether this progress refers to a known store other than `store`.
     pub(crate) fn has_another_disk(&self, store: Option<StoreId>) -> bool {
         self.store.is_some() && self.store != store
     }
 
-    /// Whether something may be sent: entries up to `last`, or in their absence a probe.
+    /// Returns whether the leader, whose log ends at `last`, may now send entries or a probe.
     pub(crate) fn may_send(&self, last: Index, limits: &FlowLimits) -> bool {
         !self.filling
             && match &self.flow {
@@ -93,10 +93,10 @@ impl Peer {
             }
     }
 
-    /// Entries up to `last` were sent.
+    /// Records that the entries up to `last` were sent.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
         match &mut self.flow {
-            // A probe's entries are sent again if it is rejected: `next` moves when it is accepted.
+            // `next` advances only when the probe is accepted, so that the entries of a rejected probe are sent again.
             Flow::Probe { waiting } => *waiting = true,
             Flow::Stream(window) => {
                 window.push(self.next, last, bytes);
@@ -106,7 +106,7 @@ impl Peer {
         }
     }
 
-    /// The peer's log agrees up to `matched`. Acknowledgements are cumulative: one makes up for all lost before it.
+    /// Records an acknowledgement up to `matched`. Acknowledgements are cumulative, so earlier acknowledgements may have been lost.
     pub(crate) fn accepted(&mut self, matched: Index, compacted: Index) {
         if matched > self.matched {
             self.matched = matched;
@@ -116,13 +116,13 @@ impl Peer {
         match &mut self.flow {
             Flow::Probe { .. } => self.stream(),
             Flow::Stream(window) => window.free_upto(matched),
-            // It got what it lacked in another way, such as by a snapshot that arrived although it was thought lost.
+            // The peer caught up in another way, for example from a snapshot that was reported as failed but arrived.
             Flow::Snapshot if self.matched >= compacted => self.stream(),
             Flow::Snapshot => {}
         }
     }
 
-    /// Goes back to probing, from `next`. What is on its way counts as lost.
+    /// Switches to probing at `next`. Frames in flight count as lost.
     pub(crate) fn probe(&mut self, next: Index, waiting: bool) {
         self.next = next.max(self.matched.next());
         self.flow = Flow::Probe { waiting };
@@ -134,7 +134,7 @@ impl Peer {
         self.flow = Flow::Stream(Window::default());
     }
 
-    /// Whether something is on its way that will be answered.
+    /// Returns whether an append is in flight.
     pub(crate) fn expects_answer(&self) -> bool {
         match &self.flow {
             Flow::Probe { waiting } => *waiting,
@@ -143,12 +143,12 @@ impl Peer {
         }
     }
 
-    /// The frames on their way.
+    /// Returns the window of frames in flight, or `None` unless the state is `Replicate`.
     pub(crate) fn window(&self) -> Option<&Window> {
         if let Flow::Stream(window) = &self.flow { Some(window) } else { None }
     }
 
-    /// The same in the form that all engines report.
+    /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress) reports.
     pub(crate) fn report(&self) -> PeerProgress {
         PeerProgress {
             peer: self.id,

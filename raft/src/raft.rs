@@ -1,4 +1,4 @@
-//! [`Raft`]: the engine's state, how it recovers, and how events reach the chapters of the protocol.
+//! [`Raft`]: the engine's state, and the dispatch of events and messages to their handlers.
 
 use std::hash::{Hash, Hasher};
 
@@ -16,7 +16,7 @@ use crate::progress::Peer;
 use crate::replication::news_for;
 use crate::{Body, Message, Term, invariants, recovery};
 
-/// The Raft engine. See the [crate's page](crate).
+/// The Raft consensus engine. The [crate documentation](crate) describes the protocol.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) node: NodeId,
@@ -27,53 +27,53 @@ pub struct Raft {
     pub(crate) term: Term,
     /// The candidate that this member voted for in this term.
     pub(crate) vote: Option<NodeId>,
-    /// The leader of this term, once known. Kept when the leader does not answer any more, so that a second leader of the term is noticed.
+    /// The leader of this term, once known. Kept after the leader stops responding, so that a second leader of the term is detected.
     pub(crate) leader: Option<NodeId>,
     pub(crate) log: TrackedLog,
-    /// The newest membership in the log, committed or not (thesis, section 4.1).
+    /// The active membership: the newest membership in the log, committed or not (thesis, section 4.1).
     pub(crate) membership: Membership,
-    /// The entry that holds it, or the last one of the snapshot it comes with; zero when it is the initial one.
+    /// The position of the active membership's entry, or of the snapshot's last entry, or 0 for the initial membership.
     pub(crate) membership_at: (Index, Generation),
 
     pub(crate) commit: Index,
     pub(crate) applied: Index,
-    /// The generation last reported as settled.
+    /// The generation last passed to `Effects::abort_below`.
     pub(crate) settled: Generation,
 
     pub(crate) state: State,
-    /// The change of membership that this leader carries out.
+    /// The membership change that this leader is executing.
     pub(crate) change: MembershipChange,
     pub(crate) handover: Handover,
     pub(crate) timers: ElectionTimers,
-    /// Working space for quorum arithmetic.
+    /// A reusable buffer for quorum calculations.
     pub(crate) scratch: Vec<u64>,
 }
 
-/// What this member does in its term.
+/// A member's role in its current term, with the state of that role.
 #[derive(Clone, Hash, Debug)]
 pub(crate) enum State {
-    /// Follows the leader, or waits for one.
+    /// The member follows the leader, or waits for a leader.
     Follower {
-        /// There is a leader of this term; otherwise it waits for one.
+        /// Whether the member currently follows a leader of this term.
         following: bool,
     },
-    /// Asks whether it would be elected.
+    /// The member is collecting pre-votes.
     PreCandidate(Tally),
-    /// Asks for votes.
+    /// The member is collecting votes.
     Candidate(Tally),
-    /// Leads.
+    /// The member is the leader.
     Leader(Leadership),
 }
 
-/// What a leader keeps for as long as it leads.
+/// The volatile state of a leader.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Leadership {
-    /// The other members, by number.
+    /// The progress of the other members, sorted by ID.
     pub(crate) peers: Vec<Peer>,
-    /// The first entry of the term: nothing before it is committed by counting (thesis, section 3.6.2).
+    /// The index of the term's first entry. Earlier entries are never committed by counting replicas (thesis, section 3.6.2).
     pub(crate) start: Index,
     pub(crate) reads: ReadQueue,
-    /// When the next heartbeat is due.
+    /// The time at which the next heartbeat is due.
     pub(crate) heartbeat: UnhashedTime,
 }
 
@@ -108,15 +108,15 @@ impl Engine for Raft {
                 self.on_own_vote_durable(seq, effects);
                 let leads = matches!(self.state, State::Leader(_));
                 if !leads || (led && !self.may_commit_more()) {
-                    return; // nothing follows from it
+                    return; // the commit index cannot advance
                 }
                 self.advance_leader_commit(effects);
             }
-            Event::Applied(index) => return self.on_applied(index), // nothing follows from it
+            Event::Applied(index) => return self.on_applied(index), // causes no effects
             Event::Sent(sent) => {
                 sent.iter().for_each(|sent| self.on_sent(sent));
                 if sent.iter().all(|sent| sent.last == self.log.last()) {
-                    return; // no more is to be sent
+                    return; // no entries are left to send
                 }
             }
             Event::Loaded { to } => self.on_loaded(to),
@@ -140,7 +140,7 @@ impl Engine for Raft {
     fn deadline(&self) -> Time {
         match &self.state {
             State::Leader(leading) => leading.heartbeat.0.min(self.handover.deadline()),
-            // A member that may not start elections notices a lost leader, too.
+            // Even a member that may not campaign must detect the loss of its leader.
             State::Follower { following: true } => self.timers.election_due(),
             _ if self.may_campaign() => self.timers.election_due(),
             _ => Time::MAX,
@@ -148,7 +148,7 @@ impl Engine for Raft {
     }
 
     fn still_true(&self, message: &Message) -> bool {
-        // Within a term a vote stays cast, and entries accepted from its leader are never replaced: comparing the term is enough.
+        // Within a term, a vote never changes and entries accepted from the leader are never replaced, so comparing the term suffices.
         let candidate = matches!(self.state, State::Candidate(_));
         message.term == self.term && (candidate || !matches!(message.body, Body::RequestVote { .. }))
     }
@@ -174,7 +174,7 @@ impl Engine for Raft {
     }
 
     fn recovered_state(&self) -> Option<DurableState> {
-        // Within a term, only a snapshot from a later leader removes acknowledged entries. It leaves no entry behind it.
+        // Within a term, only a snapshot from a later leader can remove acknowledged entries, and such a snapshot leaves the log empty.
         let last = self.log.last();
         let may_be_truncated = last > Index::ZERO
             && last == self.log.compacted()
@@ -241,7 +241,7 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) {
         if from == self.node {
-            return; // no member sends to itself
+            return; // a correct member never sends to itself
         }
         let term = message.term;
         match message.body {
@@ -296,7 +296,7 @@ impl Raft {
             State::Leader(leading) if leading.heartbeat.0 <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
-            State::Leader(_) => {} // a transfer has timed out, which the end of the step handles
+            State::Leader(_) => {} // a transfer has timed out; `drive_transfer` handles that at the end of the step
             _ => self.on_election_due(effects),
         }
     }
@@ -306,7 +306,7 @@ impl Raft {
         self.applied = self.applied.max(index);
     }
 
-    /// Sends a message that asserts nothing that has to be durable.
+    /// Sends a message in the current term without waiting for a write. The message must not assert durable state.
     pub(crate) fn send(&self, to: NodeId, body: Body, effects: &mut Effects<Message>) {
         effects.send(to, consensus_api::After::Now, Message { term: self.term, body });
     }
@@ -324,13 +324,13 @@ impl Raft {
         }
     }
 
-    /// Writes term and vote, as one record.
+    /// Writes term and vote as a single record.
     pub(crate) fn write_hard_state(&mut self, effects: &mut Effects<Message>) {
         let hard_state = HardState { term: self.term, vote: self.vote };
         self.log.write(self.timers.now, Op::HardState(hard_state.encode()), effects);
     }
 
-    /// Takes note that everything up to `index` is committed.
+    /// Advances the commit index to `index`, unless it is already at least that high.
     pub(crate) fn commit_upto(&mut self, index: Index, effects: &mut Effects<Message>) {
         let mut is_known = index <= self.commit;
         is_known &= !mutated("raft/commit-goes-back") || index == self.commit;
@@ -340,7 +340,7 @@ impl Raft {
         assert!(index <= self.log.last(), "only what is in the log is committed");
         self.commit = index;
         effects.commit(index);
-        // Generations never fall along a log: nothing of a lower one can come behind this entry.
+        // Generations never decrease along the log, so no entry of a lower generation can be committed after this entry.
         if let Some(generation) = self.log.generation_at(index)
             && generation > self.settled
         {
@@ -350,7 +350,7 @@ impl Raft {
     }
 }
 
-/// A fingerprint of the protocol's state: without times, random numbers and working space.
+/// Hashes the protocol state, without timestamps, random state and scratch buffers.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { node, initial_members, limits: _, options: _, term, vote, leader, log, .. } = self;

@@ -1,5 +1,4 @@
-//! Linearizable reads without writing: the leader makes sure that it still leads, and answers with an index to apply up
-//! to (thesis, section 6.4).
+//! Linearizable reads without a log write: read index and leader lease (thesis, section 6.4).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Effects, Index, ReadId, ReadRound, Refusal};
@@ -8,14 +7,13 @@ use crate::Message;
 use crate::raft::{Raft, State};
 
 impl Raft {
-    /// A linearizable read.
+    /// Queues a read until a quorum confirms this leader. Rejects the read on any other member.
     pub(crate) fn on_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &mut self.state else {
             effects.reads.push((id, Err(Refusal::NotLeader)));
             return;
         };
-        // A new leader does not know how much of its log is committed until its first entry is. So the read waits for
-        // that entry (etcd#7331).
+        // A new leader does not know the commit index until its first entry is committed, so the read waits for that entry (etcd#7331).
         let mut start = leading.start;
         if mutated("raft/read-before-an-own-entry") {
             start = Index::ZERO;
@@ -24,7 +22,7 @@ impl Raft {
         self.answer_reads(effects);
     }
 
-    /// A read that a lease may answer.
+    /// Serves a read from the lease if the lease is valid, and otherwise falls back to [`on_read`](Self::on_read).
     pub(crate) fn on_lease_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         if self.has_lease() {
             effects.reads.push((id, Ok(self.commit)));
@@ -33,9 +31,10 @@ impl Raft {
         }
     }
 
-    /// Whether this leader holds a lease: a quorum answered a late round of heartbeats (thesis, section 6.4.1). Once this
-    /// leader has sent a [`TimeoutNow`](Body::TimeoutNow) there is no lease for the rest of the term: that message may
-    /// arrive at any time (raft-rs#234).
+    /// Returns whether this leader holds a lease: a quorum has responded to a recent round of heartbeats (thesis, section 6.4.1).
+    ///
+    /// After starting a transfer, the leader has no lease for the rest of the term, because its `TimeoutNow` may arrive at any later time
+    /// (raft-rs#234).
     fn has_lease(&mut self) -> bool {
         let Self { node, timers, options, membership, commit, handover, state, scratch, .. } = self;
         let State::Leader(leading) = state else { return false };
@@ -52,7 +51,7 @@ impl Raft {
         leading.reads.proves_lease(ReadRound(confirmed.unwrap_or_default()), timers.now, lease)
     }
 
-    /// Answers the reads for which a quorum has confirmed the leadership.
+    /// Responds to the reads for which a quorum has confirmed this leader.
     pub(crate) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
         let Self { node, membership, commit, state: State::Leader(leading), scratch, .. } = self else {
             return;

@@ -1,4 +1,4 @@
-//! How an engine starts from what its storage holds.
+//! Startup: validates the recovered log and creates the engine from it.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -10,10 +10,10 @@ use crate::options::Options;
 use crate::raft::{Raft, State};
 use crate::{Term, membership};
 
-/// An engine in the state that its storage holds: a follower without a leader.
+/// Creates an engine from its recovered log, as a follower without a leader.
 ///
-/// The commit index starts from what is certain: the snapshot, and the watermark, which is only ever written for
-/// entries that are in the log by then. The next leader reports the rest.
+/// The commit index starts at a safe lower bound: the snapshot, or the watermark, which is written only for entries that are already in the
+/// log. The next leader supplies the actual commit index.
 pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raft, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
@@ -52,7 +52,7 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
     Ok(raft)
 }
 
-/// Refuses a log that Raft cannot have written: one with holes, falling terms, or terms beyond the current one.
+/// Returns the hard state. Rejects a log that Raft cannot have written: with holes, decreasing terms, or terms beyond the current term.
 fn check_outline(node: NodeId, outline: &LogSummary) -> Result<HardState, StartError> {
     let hard_state = match &outline.hard_state {
         None => HardState::default(),
@@ -65,7 +65,7 @@ fn check_outline(node: NodeId, outline: &LogSummary) -> Result<HardState, StartE
         if run.first != next {
             return Err(refuse(node, format!("entry {next} is missing, and Raft's log has no holes")));
         }
-        // Two runs that continue each other would be one; only the first may continue the compacted part.
+        // Adjacent runs have different generations, so only the first run may continue the generation of the compacted prefix.
         let continues = run.generation == generation && run.first == outline.compacted.next();
         if run.generation.round <= generation.round && !continues {
             return Err(refuse(node, format!("the term falls at entry {next}")));

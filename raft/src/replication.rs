@@ -1,5 +1,5 @@
-//! The leader's side of replication: proposals, what to send to whom, acknowledgements, the commit rule (thesis,
-//! sections 3.5, 3.6.2 and 10.2).
+//! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the commit rule (thesis, sections 3.5, 3.6.2
+//! and 10.2).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -21,7 +21,7 @@ impl Leadership {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// The newest read for which `member` has confirmed the leadership of this one, `node`.
+    /// Returns the newest read round that `member` has confirmed. The leader itself, `node`, confirms every round.
     pub(crate) fn round_of(&self, node: NodeId, member: NodeId) -> u64 {
         if member == node {
             return self.reads.newest().0;
@@ -35,10 +35,10 @@ impl Raft {
         if let State::Leader(leading) = &mut self.state { leading.peer_mut(id) } else { None }
     }
 
-    /// Appends an entry. It is sent to the peers while it is written to the leader's own disk (thesis, section 10.2.1).
+    /// Appends a proposed entry. The leader replicates the entry in parallel with its own disk write (thesis, section 10.2.1).
     pub(crate) fn on_propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
-        // During a leadership transfer none is taken: the target's log would never be complete (thesis, section 3.10).
+        // Reject proposals during a leadership transfer, or the target might never catch up (thesis, section 3.10).
         let takes = matches!(self.state, State::Leader(_)) && !self.handover.is_under_way();
         let outcome = if !takes {
             Outcome::Refused(Refusal::NotLeader)
@@ -53,15 +53,15 @@ impl Raft {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Called at the end of every step: a leader sends each peer what its window allows. While the window is full,
-    /// entries gather, and the next frame takes them all.
+    /// Sends each peer the entries that its window allows, and a read round if needed. Called at the end of every step. While a window is
+    /// full, entries accumulate for the next frame.
     pub(crate) fn send_what_is_due(&mut self, effects: &mut Effects<Message>) {
         self.send_entries(effects);
         self.send_read_round(effects);
     }
 
-    /// Reads that gathered need a round of messages. Entries carry it: those just sent or, as long as a quorum still
-    /// has some to acknowledge, the next ones. At the latest the next heartbeat does.
+    /// Sends heartbeats to confirm the pending reads, unless appends can piggyback the read round: either the appends just sent, or the next
+    /// appends while a quorum still has entries to acknowledge. At the latest, the next periodic heartbeat carries the round.
     fn send_read_round(&mut self, effects: &mut Effects<Message>) {
         let Self { node, timers, membership, state: State::Leader(leading), scratch, .. } = self else {
             return;
@@ -113,7 +113,7 @@ impl Raft {
         }
     }
 
-    /// Sends the commit index to the peers that did not get it with entries.
+    /// Sends the commit index to the peers that did not receive it with an append.
     pub(crate) fn send_commit(&mut self, effects: &mut Effects<Message>) {
         let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
         for peer in &mut leading.peers {
@@ -125,7 +125,7 @@ impl Raft {
         }
     }
 
-    /// Entries that were requested were sent.
+    /// Records that the node has sent the requested entries to a peer.
     pub(crate) fn on_sent(&mut self, sent: &Sent) {
         if let Some(peer) = self.peer_mut(sent.to)
             && peer.filling
@@ -136,26 +136,26 @@ impl Raft {
         }
     }
 
-    /// Requested entries were read from the disk: the end of this step requests them again.
+    /// Handles entries that the node has read from disk for the peer `to`. The end of this step requests them again.
     pub(crate) fn on_loaded(&mut self, to: NodeId) {
         if let Some(peer) = self.peer_mut(to) {
             peer.filling = false;
         }
     }
 
-    /// What is on its way to this peer may be lost. The leader sends no more entries until the peer answers a
-    /// heartbeat.
+    /// Switches an unreachable peer to probing, because frames in flight may be lost. The leader sends no entries until the peer responds to
+    /// a heartbeat.
     pub(crate) fn on_unreachable(&mut self, id: NodeId) {
         if let Some(peer) = self.peer_mut(id)
             && !matches!(peer.flow, Flow::Snapshot)
         {
-            // The entry being probed is still the best guess: further back the log may be compacted.
+            // Keep the current probe position, because an earlier position may be compacted.
             let next = if matches!(peer.flow, Flow::Probe { .. }) { peer.next } else { peer.matched.next() };
             peer.probe(next, true);
         }
     }
 
-    /// This peer is reachable again: it is sent to before the next heartbeat.
+    /// Handles a new connection: a leader contacts the peer immediately, and a voter without a leader schedules an early election.
     pub(crate) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.hasten_by_place();
         if let Some(peer) = self.peer_mut(id)
@@ -170,7 +170,8 @@ impl Raft {
         }
     }
 
-    /// Takes note of an answer from a peer. Returns `false` if the answer needs no further handling.
+    /// Checks the term of a peer's response, and records the contact and the echoed read round. Returns `false` if the caller must ignore the
+    /// response.
     pub(crate) fn hear_peer(
         &mut self,
         from: NodeId,
@@ -178,7 +179,7 @@ impl Raft {
         round: ReadRound,
         effects: &mut Effects<Message>,
     ) -> bool {
-        // An answer from a node that is no member was not asked for, and deposes no leader.
+        // A response from a non-member is unsolicited, and must not depose the leader.
         if term > self.term && self.membership.contains(from) {
             self.learn_term(term, effects);
         }
@@ -196,24 +197,26 @@ impl Raft {
         true
     }
 
-    /// A peer's log agrees up to `matched`, durably.
+    /// Handles a peer's acknowledgement that it has durably stored the log up to `matched`.
     pub(crate) fn on_accepted(&mut self, from: NodeId, matched: Index, effects: &mut Effects<Message>) {
         let (last, compacted) = (self.log.last(), self.log.compacted());
         if matched > last {
-            return; // no correct peer sends this
+            return; // a correct peer never sends this acknowledgement
         }
         if let Some(peer) = self.peer_mut(from) {
             peer.accepted(matched, compacted);
-            // Acknowledgements that come after a quorum's change nothing.
+            // An acknowledgement of committed entries cannot advance the commit index.
             if matched > self.commit {
                 self.advance_leader_commit(effects);
             }
         }
     }
 
-    /// A peer's log does not agree at `prev`. The hint skips a whole conflicting term at a time: the peer has no entry
-    /// of a term at or below that of `prev` behind the hint, and this log none of a term at or below the hint's behind
-    /// what it finds; so the logs cannot agree anywhere between (thesis, section 3.5, the optimisation at its end).
+    /// Handles a peer's rejection of the append at `prev`, and probes further back.
+    ///
+    /// The hint skips a whole conflicting term at a time. After `hint`, the peer has no entry with a term at or below the term of `prev`. After
+    /// the new probe position, this log has no entry with a term at or below `hint_term`. The logs therefore cannot match in between (thesis,
+    /// end of section 3.5).
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
         let (found, _) = self.log.last_within(hint, hint_term);
         let Some(peer) = self.peer_mut(from) else { return };
@@ -227,8 +230,8 @@ impl Raft {
         }
     }
 
-    /// A peer answered a heartbeat, so messages reach it. If entries on their way were not acknowledged since the last
-    /// heartbeat, one probe asks for them. It queues behind those entries.
+    /// Handles a heartbeat response, which proves that the peer is reachable. If the entries in flight were not acknowledged since the last
+    /// heartbeat, sends a single probe, which queues behind those entries.
     pub(crate) fn on_heard(&mut self, from: NodeId, priority: u8, effects: &mut Effects<Message>) {
         let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
         let round = leading.reads.newest();
@@ -247,9 +250,8 @@ impl Raft {
         }
     }
 
-    /// Time for a heartbeat, and to check whether this leader may continue: a quorum must have answered within an
-    /// election timeout (thesis, section 6.2), and its own disk must not hang, or nothing would be committed any more
-    /// (hashicorp/raft#503).
+    /// Sends the periodic heartbeats, or steps down. The leader steps down if no quorum has responded within an election timeout (check-quorum;
+    /// thesis, section 6.2), or if its own disk is stalled, which would stop all commits (hashicorp/raft#503).
     pub(crate) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let mut has_quorum = self.has_quorum_contact();
         has_quorum |= mutated("raft/leader-without-a-quorum");
@@ -285,7 +287,7 @@ impl Raft {
         }
     }
 
-    /// Whether a quorum answered within the shortest election timeout.
+    /// Returns whether this member is the leader and has had contact with a quorum within the minimum election timeout.
     pub(crate) fn has_quorum_contact(&mut self) -> bool {
         let Self { node, timers, membership, state: State::Leader(leading), scratch, .. } = self else {
             return false;
@@ -300,20 +302,21 @@ impl Raft {
         reached.is_some_and(|contact| !timers.is_long_ago(Time(contact)))
     }
 
-    /// Whether others have entries beyond the commit index that lack only this leader's own disk for a quorum. Usually
-    /// its disk is the first to have an entry.
+    /// Returns whether the followers have uncommitted entries that need only the leader's own write to reach a quorum. That is rare, because
+    /// the leader's write usually completes first.
     pub(crate) fn may_commit_more(&self) -> bool {
         let Self { node, commit, membership, state: State::Leader(leading), .. } = self else { return false };
         if membership.voters().len() > 1 && leading.peers.iter().all(|peer| peer.matched <= *commit) {
-            return false; // nearly always
+            return false; // the common case
         }
         let has_more = |member| leading.peer(member).is_some_and(|peer| peer.matched > *commit);
         membership.quorum_holds(|member| member == *node || has_more(member))
     }
 
-    /// The commit rule: an entry of the leader's own term that a quorum holds durably is committed, and all before it;
-    /// older entries are never counted (thesis, section 3.6.2 and figure 3.7). The leader counts itself like the
-    /// others, by what its own disk has confirmed.
+    /// Applies the commit rule: commits the highest entry of the current term that a quorum has stored durably, and all earlier entries.
+    ///
+    /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and figure 3.7). The leader counts itself only
+    /// up to its own durable index.
     pub(crate) fn advance_leader_commit(&mut self, effects: &mut Effects<Message>) {
         let Self { node, log, membership, state: State::Leader(leading), scratch, .. } = self else { return };
         let held = |member| {
@@ -335,7 +338,7 @@ impl Raft {
     }
 }
 
-/// `None` when the log no longer reaches back to the entry before the next.
+/// Returns the next append for `peer`, without its entries. Returns `None` if the entry before `peer.next` is compacted.
 fn append_message(
     term: Term,
     log: &TrackedLog,
@@ -348,7 +351,7 @@ fn append_message(
     Some(Message { term, body: Body::Append { prev, prev_generation, commit, round } })
 }
 
-/// The commit index as far as the peer is known to hold the entries.
+/// Returns the commit index capped at the peer's match index, with the generation of that entry.
 fn commit_known_to(log: &TrackedLog, commit: Index, peer: &Peer) -> (Index, Generation) {
     let commit = commit.min(peer.matched);
     log.generation_at(commit).map_or((Index::ZERO, Generation::ZERO), |generation| (commit, generation))
@@ -365,7 +368,7 @@ pub(crate) fn heartbeat_message(
     Message { term, body: Body::Heartbeat { commit, commit_generation, round } }
 }
 
-/// The commit index, if this peer does not know it and no entries are about to carry it.
+/// Returns the commit index to send to `peer`, unless the peer already has it or a pending append will carry it.
 pub(crate) fn news_for(log: &TrackedLog, commit: Index, peer: &Peer) -> Option<(Index, Generation)> {
     if commit <= peer.commit_sent || peer.filling {
         return None;

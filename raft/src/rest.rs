@@ -1,6 +1,7 @@
-//! Rest: while a group has nothing to do, the pulses of its hosts stand in for heartbeats.
+//! Quiescence: while a group is idle, host heartbeats replace the group's own heartbeats.
 //!
-//! They only renew contact, which delays elections and check-quorum. A lease still rests on answered heartbeats alone.
+//! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still depends only on the responses to the
+//! group's own heartbeats.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{NodeId, Time, UnhashedTime};
@@ -11,14 +12,14 @@ use crate::raft::{Raft, State};
 use crate::replication::heartbeat_message;
 
 impl Raft {
-    /// Whether heartbeats would carry nothing, and change nothing but contact.
+    /// Returns whether this replica may quiesce, because heartbeats would do nothing but renew contact.
     pub(crate) fn is_idle(&self) -> bool {
         let last = self.log.last();
         let is_settled = self.commit == last && self.log.durable() == last && !self.membership.is_joint();
         match &self.state {
             State::Follower { following } => *following && is_settled,
             State::Leader(leading) => {
-                // A member that does not answer keeps no group awake.
+                // An unresponsive member does not prevent quiescence.
                 let needs_nothing = |peer: &Peer| {
                     peer.leaving.is_none()
                         && (peer.matched == last || self.timers.is_long_ago(peer.contact.0))
@@ -51,7 +52,7 @@ impl Raft {
                     let round = leading.reads.newest();
                     leading.peer_mut(member).into_iter().for_each(|peer| peer.round = round);
                 }
-                // A member that lags may have no replica on its host. It would keep the group awake for ever.
+                // The host of a lagging member may have no replica of this group. Counting the contact would prevent quiescence forever.
                 if let Some(peer) = leading.peer_mut(member).filter(|peer| peer.matched == self.log.last()) {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }

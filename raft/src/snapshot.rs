@@ -1,5 +1,4 @@
-//! Snapshots: how the log changes with one from the leader (thesis, chapter 5). The node transfers them; the
-//! engine decides which member needs one.
+//! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs a snapshot, and the node transfers it.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};
@@ -10,8 +9,8 @@ use crate::raft::{Raft, State};
 use crate::{Body, Message, Term};
 
 impl Raft {
-    /// A leader's snapshot is here, durable. One that reaches no further than the commit index is ignored: it must not remove the entries
-    /// behind it (camunda#6092).
+    /// Installs a received, durable snapshot. Ignores a snapshot at or below the commit index, which must not remove later entries
+    /// (camunda#6092).
     pub(crate) fn on_snapshot_received(
         &mut self,
         from: NodeId,
@@ -23,8 +22,8 @@ impl Raft {
         if is_newer {
             self.install(mark, effects);
         }
-        // So the leader need not wait for the report of the node that sent the snapshot. What is committed agrees with every leader's log
-        // (leader completeness).
+        // Acknowledge now, so that the leader need not wait for the sender's report. Committed entries match every leader's log (leader
+        // completeness).
         if self.leader == Some(from) && matches!(self.state, State::Follower { .. }) {
             let body = Body::Accepted { matched: self.commit, round: ReadRound::default() };
             let accepted = Message { term: self.term, body };
@@ -35,15 +34,15 @@ impl Raft {
     fn install(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
         let (now, index, generation) = (self.timers.now, mark.index, mark.generation);
         if generation.round > self.term.0 {
-            self.enter_term(Term(generation.round), None, effects); // no log is ahead of its term
+            self.enter_term(Term(generation.round), None, effects); // the term must not be lower than the term of the last entry
         }
-        // The entries behind it stay if the log holds its last entry. Otherwise all that is not committed may conflict with it, that last
-        // entry included (thesis, section 5.3; hashicorp/raft#697).
+        // Later entries stay if the log holds the snapshot's last entry. Otherwise every uncommitted entry may conflict with the snapshot,
+        // including the entry at the snapshot's index (thesis, section 5.3; hashicorp/raft#697).
         let mut agrees = self.log.agrees_at(index, generation);
         agrees |= mutated("raft/snapshot-keeps-a-conflict");
         if !agrees {
             if matches!(self.state, State::Leader(_)) {
-                self.step_down(effects); // a leader that lacks what is committed has been succeeded
+                self.step_down(effects); // a leader that lacks committed entries is stale
             }
             self.log.write(now, Op::TruncateFrom(self.commit.next()), effects);
         }
@@ -54,13 +53,13 @@ impl Raft {
         self.answer_reads(effects);
     }
 
-    /// A snapshot reached its peer or, for `None`, did not. That is not an acknowledgement: the leader probes the peer's log.
+    /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes the peer.
     pub(crate) fn on_snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         let Some(peer) = self.peer_mut(to) else { return };
         if matches!(peer.flow, Flow::Snapshot) {
             match upto {
                 Some(upto) => peer.probe(upto.next(), false),
-                // Not again at once: after the peer's next answer.
+                // Retry only after the peer's next response.
                 None => peer.probe(peer.next, true),
             }
         }

@@ -1,8 +1,8 @@
 //! Leadership transfer (thesis, section 3.10).
 //!
-//! The leader takes no more proposals, brings the target's log up to its own, and has it start an election at once. The target's request
-//! for votes says so, and voters then do not refuse it for the sake of their leader. If it is not elected within the shortest election
-//! timeout, the leader continues as before.
+//! The leader stops accepting proposals, brings the target's log up to date, and sends `TimeoutNow`. The target marks its vote requests as
+//! a transfer, so voters consider them despite having a live leader. If the target is not elected within the minimum election timeout, the
+//! leader resumes normal operation.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, NodeId, ProposalId, Refusal, TransferRequest};
@@ -12,12 +12,11 @@ use crate::progress::Peer;
 use crate::raft::{Raft, State};
 use crate::{Body, Message};
 
-/// After a transfer for the sake of priority that failed, the next attempt comes after so many of the longest election
-/// timeouts.
+/// The backoff before a priority-based transfer is retried, in maximum election timeouts.
 const RETRY_TIMEOUTS: u32 = 5;
 
 impl Raft {
-    /// An operator, or the node itself, requests a leadership transfer.
+    /// Handles a request for a leadership transfer, from an operator or from the node itself.
     pub(crate) fn on_transfer_leadership(
         &mut self,
         proposal: ProposalId,
@@ -38,7 +37,7 @@ impl Raft {
         request.transfer_target(|node| self.membership.voters().contains(&node), || self.transfer_target())
     }
 
-    /// Called at the end of every step: has the target start an election once its log is complete, or ends the transfer.
+    /// Sends `TimeoutNow` once the target's log is up to date, or aborts a failed transfer. Called at the end of every step.
     pub(crate) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self { handover, membership, log, state: State::Leader(leading), .. } = self else { return };
         if handover.has_failed(self.timers.now, |target| membership.voters().contains(&target), effects) {
@@ -60,8 +59,8 @@ impl Raft {
         }
     }
 
-    /// Called with each heartbeat: the [`TimeoutNow`](Body::TimeoutNow) may have been lost; and a member of higher priority may have caught
-    /// up.
+    /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with each
+    /// heartbeat.
     pub(crate) fn reconsider_transfer(&mut self) {
         let State::Leader(leading) = &self.state else { return };
         if self.handover.is_under_way() {
@@ -82,9 +81,9 @@ impl Raft {
         }
     }
 
-    /// The leader transfers leadership to this member.
+    /// Campaigns immediately, without a pre-vote, because the leader is transferring leadership to this member.
     pub(crate) fn on_timeout_now(&mut self, effects: &mut Effects<Message>) {
-        // A membership that is not applied yet does not matter here: it counts from when it was appended.
+        // An unapplied membership does not block this campaign: a membership is active as soon as it is appended.
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if !self.membership.is_voter(self.node) || is_disk_hung {
             return;

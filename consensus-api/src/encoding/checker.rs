@@ -1,4 +1,4 @@
-//! [`Checker`]: wraps postcard's serializer, and compares each call with the type's schema. It changes no byte.
+//! [`Checker`]: wraps postcard's serializer and compares each call with the type's schema. The output is unchanged.
 
 use std::fmt::Display;
 
@@ -10,11 +10,11 @@ use super::compound::{Elements, Fields, Tuple};
 use super::mismatch::{Cause, Mismatch, Stop};
 use super::schema::{JSON_VALUE, Member, Node, Scalar, Schema};
 
-/// Writes a value in the postcard format. Returns the most significant mismatch, if there is any: the caller must then decode the value
-/// and compare it. For JSON the caller discards the bytes.
+/// Writes a value in the postcard format, and returns the most significant mismatch, if any. After a mismatch, the caller must decode the
+/// value and compare it with the original. For JSON the caller discards the bytes.
 ///
 /// # Errors
-/// The output is full, or the value certainly does not decode.
+/// Fails if the output is full, or if the value certainly does not decode.
 #[inline]
 pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
     value: &T,
@@ -67,7 +67,7 @@ impl<F: Flavor> Checker<F> {
         Ok(())
     }
 
-    /// Handles a variant that another index decodes, or none. JSON selects variants by name.
+    /// Handles a variant that is decoded from a different index, or not at all. JSON selects variants by name.
     #[cold]
     fn misplaced(&mut self, variants: &'static [Member], name: &'static str) -> &'static Node {
         match variants.iter().find(|variant| variant.names.contains(&name)) {
@@ -79,16 +79,16 @@ impl<F: Flavor> Checker<F> {
     }
 }
 
-/// What encloses a value, as far as JSON depends on it.
+/// The context that encloses a value. Only JSON depends on the context.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Nesting {
     depth: u8,
     is_in_some: bool,
 }
 
-/// `serde_json` decodes at most this many nested arrays and objects.
+/// The maximum nesting depth of arrays and objects that `serde_json` decodes.
 const JSON_DEPTH_MAX: u8 = 127;
-/// `serde_json::Value` gives keys with this prefix a special meaning.
+/// The prefix of keys that have a special meaning for `serde_json::Value`.
 const JSON_RESERVED: &str = "$serde_json::private";
 
 /// The serializer for one value, with the node that will decode it.
@@ -99,7 +99,7 @@ pub(super) struct Position<'a, F: Flavor> {
 }
 
 impl<'a, F: Flavor> Position<'a, F> {
-    /// The serializer for a part of this value.
+    /// Returns the serializer for a part of this value.
     #[inline]
     pub(super) fn part(&mut self, node: &'static Node) -> Position<'_, F> {
         Position { checker: self.checker, node, nesting: self.nesting }
@@ -127,7 +127,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         }
     }
 
-    /// The value is `null` in JSON.
+    /// Checks a value that JSON writes as `null`, which is ambiguous inside `Some`.
     #[inline]
     fn null(&mut self) {
         if self.nesting.is_in_some && self.is_json() {
@@ -135,7 +135,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         }
     }
 
-    /// The value is an array or an object in JSON.
+    /// Enters a value that JSON writes as an array or object, and checks the nesting depth.
     #[inline]
     fn descend(&mut self) {
         if self.is_json() {

@@ -1,4 +1,4 @@
-//! The checker's serializers for values with parts. Postcard writes nothing between or after the parts.
+//! The checker's serializers for compound values: sequences, maps, tuples and structs. Postcard writes no separators or terminators.
 
 use postcard::ser_flavors::Flavor;
 use serde::{Serialize, ser};
@@ -8,7 +8,7 @@ use super::checker::Position;
 use super::mismatch::{Cause, Stop};
 use super::schema::{Member, Node, NodeIndex, Scalar};
 
-/// A sequence or a map.
+/// The checking serializer for a sequence or a map.
 pub(super) struct Elements<'a, F: Flavor> {
     pub(super) of: Position<'a, F>,
     /// The node of an element or key.
@@ -57,7 +57,7 @@ impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
     }
 }
 
-/// A tuple, tuple struct or tuple variant.
+/// The checking serializer for a tuple, tuple struct or tuple variant.
 pub(super) struct Tuple<'a, F: Flavor> {
     pub(super) of: Position<'a, F>,
     /// The nodes of the remaining elements.
@@ -91,7 +91,7 @@ tuples! {
     SerializeTupleVariant serialize_field,
 }
 
-/// A struct or struct variant.
+/// The checking serializer for a struct or struct variant.
 pub(super) struct Fields<'a, F: Flavor> {
     pub(super) of: Position<'a, F>,
     pub(super) owner: &'static str,
@@ -100,7 +100,7 @@ pub(super) struct Fields<'a, F: Flavor> {
 }
 
 impl<F: Flavor> Fields<'_, F> {
-    /// The node that decodes the next field.
+    /// Returns the node that decodes the next field.
     #[inline]
     fn next(&mut self, name: &'static str) -> &'static Node {
         self.of.checker.place = (self.owner, name);
@@ -113,7 +113,7 @@ impl<F: Flavor> Fields<'_, F> {
         &Node::Unchecked
     }
 
-    /// In postcard, an omitted field is harmless only if no bytes are read for it.
+    /// Handles a field that `Serialize` skips. In postcard, skipping is harmless only if `Deserialize` reads no bytes for the field.
     #[cold]
     fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
         let checker = &mut *self.of.checker;

@@ -1,6 +1,6 @@
-//! [`fingerprint`]: a hash of everything that a value's `Serialize` implementation shows, including types and names.
+//! [`fingerprint`]: a hash of everything that a value's `Serialize` implementation emits, including types and names.
 //!
-//! The order of a sequence or map does not count: a hash set has another order after decoding, and no encoding reorders elements.
+//! The order within a sequence or map is ignored: a hash set has a different order after decoding, and no encoding reorders elements.
 
 use std::hash::{Hash, Hasher};
 
@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer, ser};
 use super::Format;
 use super::mismatch::Stop;
 
-/// The fingerprint of a value; `None` if its `Serialize` implementation fails.
+/// Returns the fingerprint of a value, or `None` if its `Serialize` implementation fails.
 pub(crate) fn fingerprint<T: Serialize + ?Sized>(value: &T, format: Format) -> Option<u64> {
     value.serialize(Fingerprint::new(format)).ok()
 }

@@ -1,4 +1,4 @@
-//! [`Mismatch`]: why a value may not decode as it was encoded, with the attribute and the remedy.
+//! [`Mismatch`]: the reason why a value may not survive a round trip, with the responsible serde attribute and the remedy.
 
 use std::fmt;
 
@@ -90,7 +90,7 @@ impl fmt::Display for Mismatch {
                 );
             }
             Cause::SelfDescribing(name) => {
-                // The buffers of serde's derived code mean nothing to a user.
+                // The names of serde's internal buffer types would only confuse the user.
                 let is_internal = name.contains("private::") || name.contains("::__");
                 let subject = if is_internal { "the type".to_owned() } else { format!("`{name}`") };
                 return write!(
@@ -104,7 +104,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Why encoding stopped. Boxed, because every call of the serializer returns a result with it.
+/// The error of the checking serializer. Boxed to keep small the `Result` that every serializer call returns.
 #[derive(Debug)]
 pub(crate) struct Stop(pub(crate) Box<Reason>);
 
@@ -155,7 +155,7 @@ impl serde::ser::Error for Stop {
     }
 }
 
-/// The message for a value of the named type that is refused.
+/// Returns the error message for a rejected value of the type `name`.
 #[cold]
 pub(crate) fn refusal(name: &str, reason: &dyn fmt::Display) -> String {
     format!("a value of `{name}` would not decode as it was encoded: {reason}")

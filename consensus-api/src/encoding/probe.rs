@@ -1,7 +1,8 @@
-//! [`observe`]: what a type's `Deserialize` implementation asks for at one position.
+//! [`observe`]: finds out what a type's `Deserialize` implementation requests at a given position within the type.
 //!
-//! The probe leads the implementation along a path, records the request at its end, and then returns an error. No enclosing value is
-//! completed, so validations and conversions do not run. Only map keys and earlier elements of a tuple need placeholder values.
+//! The probe is a deserializer that steers the implementation along a path, records the request at the end of the path, and then returns
+//! an error. No enclosing value is completed, so validations and conversions do not run. Only map keys and earlier elements of a tuple need
+//! placeholder values.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -44,20 +45,20 @@ pub(super) enum Request {
     Enum(&'static [&'static str]),
 }
 
-/// What happened at the end of a path.
+/// The result of probing a path.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Observation {
     pub(super) request: Option<Request>,
     /// The type name of the visitor. `None` for the content of a variant: the visitors of an enum's variants have the same name.
     pub(super) visitor: Option<&'static str>,
-    /// Identifies the field or variant that the last step has selected.
+    /// A hash that identifies the field or variant selected by the last step.
     pub(super) identifier: Option<u64>,
 }
 
 /// Placeholder strings, for keys that parse their text.
 const TEXTS: [&str; 6] =
     ["1", "1970-01-01T00:00:00Z", "00000000-0000-0000-0000-000000000000", "a://a", "0.0.0.0", "0.0.0"];
-/// Limits the work for a placeholder of a recursive type.
+/// The maximum number of deserializer calls per attempt, which bounds the placeholder of a recursive type.
 const CALLS_MAX: u32 = 1_000;
 
 pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Observation {
@@ -97,7 +98,7 @@ fn stop() -> Error {
     Error::custom("the probe ends here")
 }
 
-/// Whether a type consists of types of the standard library and of `bytes`, which do not panic at a placeholder.
+/// Returns whether a type consists of types of the standard library and of `bytes`, which do not panic at a placeholder.
 fn is_standard(name: &str) -> bool {
     let paths = name.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
     let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
@@ -126,7 +127,7 @@ impl Probe<'_> {
         }
     }
 
-    /// Succeeds within a placeholder.
+    /// Handles a request for a scalar. Succeeds only within a placeholder.
     fn scalar(self, scalar: Scalar) -> Result<(), Error> {
         self.enter(Request::Scalar(scalar), "")?.0.map_or(Ok(()), |_| Err(stop()))
     }
@@ -136,13 +137,13 @@ impl Probe<'_> {
         self.run.text
     }
 
-    /// The probe that gives a placeholder of the named type.
+    /// Returns a probe that produces a placeholder of the type `name`. Fails if a panic in the user's code could abort the process.
     fn placeholder(self, name: &str) -> Result<Self, Error> {
         let is_safe = cfg!(panic = "unwind") || is_standard(name);
         if is_safe { Ok(Self { path: None, ..self }) } else { Err(stop()) }
     }
 
-    /// Records which field or variant was selected: derived code has an enum with one variant for each.
+    /// Records which field or variant was selected. Derived code identifies each by a variant of a generated enum.
     fn identified<T>(self, identifier: T) -> T {
         if matches!(self.path, Some([])) {
             let mut mixer = Mixer::default();
@@ -273,7 +274,7 @@ struct Parts<'a> {
     probe: Probe<'a>,
     /// Selects the part on the path; `None` within a placeholder.
     step: Option<Step>,
-    /// How many placeholders come before that part.
+    /// The number of placeholders before the selected part.
     placeholders: usize,
 }
 

@@ -1,4 +1,7 @@
-//! [`Schema`]: what a type's `Deserialize` implementation asks for, with the names of fields and variants.
+//! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of fields and variants.
+//!
+//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast, [`PayloadSchema`](crate::PayloadSchema) has
+//! no names and is sent to other members, so its recording must not change.
 
 use std::any::TypeId;
 use std::cell::RefCell;
@@ -13,9 +16,9 @@ use super::probe::{self, Observation, Request, Step};
 /// The position of a node in its schema.
 pub(crate) type NodeIndex = usize;
 
-/// Every schema has [`Node::Unknown`] at this index.
+/// The index of [`Node::Unknown`] in every schema.
 const UNKNOWN: NodeIndex = 0;
-/// Parts of a type beyond these limits are unknown.
+// Parts of a type beyond these limits become `Node::Unknown`.
 const NODES_MAX: usize = 20_000;
 const DEPTH_MAX: usize = 96;
 const TUPLE_ELEMENTS_MAX: usize = 64;
@@ -45,14 +48,14 @@ pub(crate) enum Scalar {
     Unit,
 }
 
-/// What is decoded at one position of a type.
+/// The kind of value that is decoded at one position of a type.
 #[derive(Debug)]
 pub(crate) enum Node {
     /// The probe did not reach this position.
     Unknown,
-    /// Nothing is compared from here on.
+    /// A position at and below which nothing is compared.
     Unchecked,
-    /// A field after the last field that is read. It matches only a value without bytes.
+    /// A field after the last field that is read. Matches only a value that encodes to 0 bytes.
     Unread,
     /// The named type calls `deserialize_any`, which needs a self-describing format.
     Any(&'static str),
@@ -80,7 +83,7 @@ pub(crate) struct Schema {
     root: NodeIndex,
 }
 
-/// For a type whose `Deserialize` implementation is not available.
+/// The schema for a type whose `Deserialize` implementation is not available.
 pub(crate) static UNCHECKED: Schema = Schema { nodes: Vec::new(), root: UNKNOWN };
 
 type Key = (TypeId, Format);
@@ -94,7 +97,7 @@ thread_local! {
 }
 
 impl Schema {
-    /// The schema of `T`. The first call for a type records it.
+    /// Returns the schema of `T`. The first call for a type records it.
     #[inline]
     pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
         let key = (TypeId::of::<T>(), format);
@@ -113,7 +116,7 @@ impl Schema {
             let root = builder.node();
             *lock().entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
         });
-        // The cache is gone while the thread ends.
+        // The thread-local cache is unavailable while the thread exits.
         let _ = USED.try_with(|used| used.borrow_mut().push((key, schema)));
         schema
     }
@@ -130,13 +133,13 @@ impl Schema {
 
 type Observe = fn(Format, &[Step]) -> Observation;
 
-/// Probes each position of a type, depth first.
+/// The builder of a schema, which probes each position of a type depth first.
 struct Builder {
     observe: Observe,
     format: Format,
     nodes: Vec<Node>,
     path: Vec<Step>,
-    /// The nodes by the type name of their visitor, so that a recursive type has an end.
+    /// The nodes by the type name of their visitor, so that probing a recursive type terminates.
     seen: BTreeMap<&'static str, (Request, NodeIndex)>,
 }
 
@@ -178,7 +181,7 @@ impl Builder {
         child
     }
 
-    /// Which field or variant a step selects. A name and its aliases give the same result.
+    /// Returns an identifier of the field or variant that `step` selects. A name and its aliases give the same identifier.
     fn identify(&mut self, step: Step) -> Option<u64> {
         self.path.push(step);
         let identifier = (self.observe)(self.format, &self.path).identifier;
@@ -186,7 +189,7 @@ impl Builder {
         identifier
     }
 
-    /// Serde lists each field's aliases next to its name.
+    /// Returns the fields of a struct. Serde lists each field's aliases next to its name in `names`.
     fn fields(&mut self, names: &'static [&'static str]) -> Vec<Member> {
         let (mut fields, mut previous) = (Vec::<Member>::new(), None);
         for name in names {
@@ -200,7 +203,7 @@ impl Builder {
         fields
     }
 
-    /// The variants by the index that decodes them.
+    /// Returns the variants by the index that decodes them.
     fn variants(&mut self, names: &'static [&'static str]) -> Vec<Member> {
         let by_name: Vec<_> = names.iter().map(|name| self.identify(Step::VariantName(name))).collect();
         let mut variants = Vec::new();

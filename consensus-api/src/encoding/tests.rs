@@ -1,4 +1,4 @@
-//! Values of types with each serde attribute arrive equal, or are refused.
+//! Round-trip tests: for each serde attribute, a value either decodes to an equal value or is rejected when it is encoded.
 
 mod attributes;
 #[cfg(feature = "json")]
@@ -25,7 +25,7 @@ impl<T: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send
 
 const SEEDS: u64 = 200;
 
-/// Asserts that a value is accepted exactly if unchecked postcard brings it back, and with the same bytes. Returns the refusal.
+/// Asserts that `value` is accepted exactly if it round-trips in plain postcard, and that the bytes are equal. Returns the error, if any.
 fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     let comes_back = |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
     let expected = postcard::to_allocvec(value).ok().filter(comes_back);
@@ -37,7 +37,7 @@ fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     encoded.err().map(|error| error.0)
 }
 
-/// Checks random values, alone and nested. Some value must be refused with `attribute` in the message; no value if that is empty.
+/// Checks random values of `T`, alone and nested. Some error must mention `attribute`. If `attribute` is empty, no value may be rejected.
 fn check<T: Value>(attribute: &str) {
     let mut refusals = Vec::new();
     for seed in 0..SEEDS {
@@ -97,7 +97,7 @@ fn self_describing_types_are_refused_by_postcard() {
     check::<Document>("`serde_json::value::Value`");
 }
 
-/// Values of such types are not decoded again, so a large state needs no second copy.
+/// Values that match their schema are not decoded again, so a large state needs no second copy.
 #[test]
 fn plain_types_match_their_schema() {
     type Child = Result<Option<Box<Tree>>, ()>;

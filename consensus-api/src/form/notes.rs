@@ -1,28 +1,28 @@
-//! [`Notes`]: what is known of a type so far.
+//! [`Draft`]: the state of a schema while the recorder derives it.
 
 use std::collections::BTreeMap;
 
 use super::{Part, Sequence};
 
-/// What is known of a type so far.
+/// A partly derived schema, with the state of the search for enum variants that are not recorded yet.
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) rules: Vec<Vec<Sequence>>,
-    /// The number of sequences and parts in the rules.
+    /// The number of sequences in `rules`.
     pub(super) sequences: u32,
     pub(super) parts: u32,
     /// The sequences that are being recorded, innermost last.
     pub(super) open: Vec<(usize, usize)>,
     pub(super) enums: Vec<Enum>,
-    /// Keyed by the type names of their visitors.
+    /// The variants of each enum, keyed by the type name of the enum's visitor.
     pub(super) variants: BTreeMap<&'static str, Variants>,
     /// The variants to choose once, to reach an enum with variants that are not recorded yet.
     pub(super) path: BTreeMap<usize, usize>,
     /// The structs around the current position, by the type names of their visitors.
     pub(super) within: Vec<&'static str>,
-    /// The remaining budget of questions.
+    /// The remaining budget of deserializer calls.
     pub(super) left: u32,
-    /// An enum has fewer variants than it stated.
+    /// Whether an enum turned out to have fewer variants than it declared.
     pub(super) is_miscounted: bool,
 }
 
@@ -30,20 +30,20 @@ pub(super) struct Notes {
 pub(super) struct Enum {
     pub(super) name: &'static str,
     pub(super) rule: usize,
-    /// The enum and the variant in which it was first seen.
+    /// The enclosing enum and variant in which this enum was first seen.
     pub(super) seen_in: Option<(usize, usize)>,
     pub(super) is_open: bool,
-    /// Its other variants cannot be reached.
+    /// Whether the search has failed to reach the enum's remaining variants.
     pub(super) is_given_up: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Variants {
-    /// The stated number. Different names may lead to the same variant.
+    /// The declared number of variants. Aliases can make the number too high.
     pub(super) count: usize,
     /// A variant with which a recursive value ends.
     pub(super) ends: Option<usize>,
-    /// The number of variants tried for that.
+    /// The number of variants tried in the search for `ends`.
     pub(super) tried: usize,
 }
 
@@ -88,7 +88,7 @@ impl Notes {
         self.rules[self.enums[target].rule].clear();
     }
 
-    /// The enum of this name. Unless nothing is being recorded, a new one is added with the variant that contains it.
+    /// Returns the index of the enum `name`. If the enum is new and `is_written`, adds it with its enclosing variant `seen_in`.
     pub(super) fn find_enum(
         &mut self,
         name: &'static str,
@@ -105,7 +105,7 @@ impl Notes {
         Some(self.enums.len() - 1)
     }
 
-    /// The variant to choose next, and whether it is a new one.
+    /// Returns the variant to choose next, and whether that variant is not recorded yet.
     pub(super) fn choose(&mut self, name: &'static str, found: Option<usize>) -> (usize, bool) {
         if let Some(found) = found {
             if self.has_more(&self.enums[found]) {

@@ -1,9 +1,9 @@
-//! [`record`]: derives a type's form from the calls that it makes to its deserializer.
+//! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its deserializer.
 //!
-//! This deserializer returns made-up values and records what the type asked for. A value has only one variant of each enum, so values are
-//! requested until all variants were seen. An enum has one rule wherever it occurs, so a type may contain itself.
+//! The recorder is a deserializer that returns placeholder values and records each request. A value has only 1 variant of each enum, so
+//! values are deserialized until all variants have been seen. An enum has the same rule wherever it occurs, so a type may be recursive.
 //!
-//! If a type refuses a made-up value, or asks for what only self-describing formats know, its form is unknown from there on.
+//! If a type rejects a placeholder, or needs a self-describing format, its schema is unknown from that position on.
 
 use std::any::type_name;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,14 +17,14 @@ use serde::de::{
 use super::notes::{Notes, Variants};
 use super::{DEPTH_MAX, Part, PayloadSchema};
 
-/// The budget of questions for one type.
+/// The maximum number of deserializer calls for a type.
 const QUESTIONS_MAX: u32 = 100_000;
-/// A type with more parts counts as unknown, because its form is sent to each member.
+/// The maximum number of parts in a schema, which is sent to every member. The schema of a larger type is unknown.
 const PARTS_MAX: u32 = 5_000;
 
-/// Deserializes values of the type until its form is known.
+/// Deserializes values of `T` until its schema is complete.
 pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
-    // If the user's code panicked at a value, it would end the process.
+    // A panic of the user's code at a placeholder would abort the process.
     if cfg!(panic = "abort") {
         return PayloadSchema::default();
     }
@@ -38,7 +38,7 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
         notes.find_path_to(target);
         let into = notes.rules.is_empty().then(|| notes.begin_rule());
         let recorder = Recorder { position: Position { into, ..Position::default() }, notes: &mut notes };
-        // The user's code runs here, and may panic at made-up values.
+        // The user's code runs here, and may panic at a placeholder.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
         if notes.left == 0 {
             return PayloadSchema::default();
@@ -64,9 +64,9 @@ struct Position {
     into: Option<(usize, usize)>,
     /// The enum and variant that contain this position.
     of: Option<(usize, usize)>,
-    /// The index in [`Notes::within`] from which on a struct counts as containing itself.
+    /// The index in [`Draft::within`] from which on a repeated struct counts as recursion.
     outermost: usize,
-    /// Inside a struct that is nested in one of the same type: lists are empty here.
+    /// Whether the position is inside a struct that is nested in a struct of the same type. Lists are empty there.
     is_within_itself: bool,
     depth: u32,
 }
@@ -113,7 +113,7 @@ impl Recorder<'_> {
         Ok(value)
     }
 
-    /// The content of an option or list has a rule of its own. Passes `None` to `visit` if the type would nest for ever.
+    /// Records the content of an option or list in a rule of its own. Passes `None` to `visit` if the type would nest forever.
     fn nested<T>(
         &mut self,
         part: fn(u16) -> Part,
@@ -140,9 +140,9 @@ fn number(rule: usize) -> u16 {
     u16::try_from(rule).unwrap_or(u16::MAX)
 }
 
-/// A text that is also a timestamp, for types that are serialized as one.
+/// The placeholder string. It is a valid timestamp, for types that parse timestamps.
 const TEXT: &str = "1970-01-01T00:00:00Z";
-/// The length of a UUID.
+/// The placeholder bytes, with the length of a UUID.
 const BYTES: [u8; 16] = [0; 16];
 
 macro_rules! simple {
@@ -154,7 +154,7 @@ macro_rules! simple {
     };
 }
 
-/// Follows `postcard`: what has no bytes there is not recorded.
+/// Mirrors postcard: values that take 0 bytes in postcard are not recorded.
 impl<'de> Deserializer<'de> for Recorder<'_> {
     type Error = Error;
 
@@ -184,7 +184,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
 
     serde::forward_to_deserialize_any! { identifier ignored_any }
 
-    /// The bytes are the same as those of a list of numbers.
+    /// Records a list of `u8`, which has the same encoding as a byte string.
     fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
         self.nested(Part::List, |element| element.map_or(Ok(()), |mut element| element.note(Part::U8)))?;
         visitor.visit_bytes(&BYTES)
@@ -296,7 +296,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 }
 
-/// A number of consecutive values; none without a recorder.
+/// Access to the `left` remaining elements of a compound value. Yields no element if there is no recorder.
 struct Parts<'a> {
     left: usize,
     of: Option<Recorder<'a>>,

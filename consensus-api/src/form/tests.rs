@@ -1,4 +1,4 @@
-//! Which changes of a type change its form, and that no type does harm.
+//! Tests of [`PayloadSchema`]: which changes to a type change its schema, and that deriving terminates forevery type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::*;
 
-/// A type named `Command`, so that several can exist side by side.
+/// Defines a type named `Command` in a block of its own, and evaluates to the type's schema.
 macro_rules! form_of {
     ($($definition:tt)+) => {{
         #[derive(Deserialize)]
@@ -20,7 +20,7 @@ macro_rules! form_of {
     }};
 }
 
-/// How much `first` reads of `second`, and the reverse.
+/// Returns which values of `second` the schema `first` can decode, and the reverse.
 fn reads(first: &PayloadSchema, second: &PayloadSchema) -> [Reads; 2] {
     [first.reads(second), second.reads(first)]
 }
@@ -215,7 +215,7 @@ enum Sum {
     },
 }
 
-/// Recursive types, long types, and types that accept only certain values.
+/// Covers recursive types, large types, and types that accept only certain values.
 #[test]
 fn every_type_comes_to_an_end() {
     let tree = |name: &str, below| Tree { name: name.to_owned(), below, next: None };
@@ -254,7 +254,7 @@ proptest! {
         prop_assert_eq!(rest, [then]);
     }
 
-    /// Forms and commands of other members are arbitrary bytes from the network.
+    /// Schemas and commands from other members are arbitrary bytes from the network.
     #[test]
     fn no_bytes_do_harm(form in vec(0_u8..24, 0..200), value in vec(any::<u8>(), 0..200)) {
         let form: PayloadSchema = PayloadSchema::decode(&form);

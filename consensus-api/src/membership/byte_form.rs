@@ -1,24 +1,24 @@
-//! The byte form of a [`Membership`]: in entries, in snapshots, and between nodes.
+//! The encoding of a [`Membership`], used in entries, in snapshots and in messages.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Membership, MembershipError, TOO_MANY};
 use crate::{Index, NodeId, StoreId};
 
-/// The versions of the byte form differ in what follows the described members.
+// The encoding versions differ only in the fields after the member details.
 const PLAIN: u8 = 1;
 const WITH_SUCCESSORS: u8 = 2;
 const WITH_RETURNS: u8 = 3;
 const WITH_BOTH: u8 = 4;
 
 impl Membership {
-    /// The byte form, little-endian:
+    /// Encodes the membership. All numbers are little-endian:
     /// * a version (`u8`);
-    /// * three times a `u32` count and that many `u64` ids: voters, outgoing voters, learners;
-    /// * a `u32` count of described members, and for each its `u64` id, its store (`u128`, 0 when unknown), the length of its address
+    /// * three times a `u32` count and that many `u64` IDs: voters, outgoing voters, learners;
+    /// * a `u32` count of described members, and for each its `u64` ID, its store (`u128`, 0 when unknown), the length of its address
     ///   (`u8`) and the address. If the member is about to move, U+001F and its former address are part of the address;
     /// * in versions 2 and 4 the `u64` index of the first entry that the outgoing voters do not decide about;
-    /// * in versions 3 and 4 a `u32` count and the `u64` ids of the learners that [return](Self::returns).
+    /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that [return](Self::returns).
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let returning: Vec<NodeId> =
@@ -48,10 +48,10 @@ impl Membership {
         out.freeze()
     }
 
-    /// Reads the byte form.
+    /// Decodes a membership that [`encode`](Self::encode) produced.
     ///
     /// # Errors
-    /// [`MembershipError`] when bytes are missing or left over, the version is unknown, a count exceeds
+    /// Returns [`MembershipError`] if bytes are missing or left over, the version is unknown, a count exceeds
     /// [`MEMBERS_MAX`](Self::MEMBERS_MAX), or [`encode`](Self::encode) would write something else.
     pub fn decode(bytes: &[u8]) -> Result<Self, MembershipError> {
         let mut rest = bytes;

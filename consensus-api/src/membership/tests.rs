@@ -1,4 +1,4 @@
-//! The rules of memberships, and that their byte form can be read back.
+//! Tests of [`Membership`]: quorums, member details and the encoding.
 
 use super::*;
 
@@ -77,7 +77,7 @@ fn one_member_too_many_is_an_error_and_not_a_smaller_cluster() {
     assert!(Membership::of_voters((0..=most).map(NodeId)).is_err());
 }
 
-/// Outgoing voters decide about the entries before the change takes effect. Until then they are members with recorded disks.
+/// Outgoing voters decide the entries before the change takes effect. Until then they remain members with recorded stores.
 #[test]
 fn an_outgoing_voter_is_a_member_until_the_change_takes_effect() {
     let old = Membership::of_voters(ids(&[1, 2])).unwrap();

@@ -1,15 +1,15 @@
-//! Consecutive entries in compact form: the whole record of the first, and of each later one only what is new.
+//! The compact encoding of a *run* of consecutive entries: the full record of the first entry, then a delta record for each further entry.
 //!
 //! ```text
 //!  0  u32  the entry's checksum
 //!  4  u16  length of the body
 //!  6  u16  number of commands
-//!  8  u16  how much higher the proposal's sequence is than that of the entry before
-//! 10  u16  how much later the log time is, milliseconds
+//!  8  u16  increase of the proposal's sequence number over the previous entry
+//! 10  u16  increase of the log time over the previous entry, in milliseconds
 //! 12  ..   body
 //! ```
 //!
-//! So a small entry takes few bytes, in the log and on the wire. The surrounding format must also store the number of entries and the
+//! Delta records keep small entries small, in the log and on the wire. The enclosing format must store the number of entries and the
 //! length of the run.
 
 mod check;
@@ -22,7 +22,7 @@ use super::{HEADER_BYTES, RecordError};
 use crate::{Entry, EntryKind, Index, LogTime};
 pub use check::{Joint, check};
 
-/// The bytes before the body of an entry that follows another.
+/// The size of a delta record's header, in bytes.
 const NEXT_BYTES: usize = 12;
 
 const SHORTER: RecordError = RecordError::Run("are cut short");
@@ -30,21 +30,21 @@ const LONGER: RecordError = RecordError::Run("have bytes left over behind them")
 const MEMBERSHIP: RecordError = RecordError::Run("hold a membership, which is never part of a run");
 const BEYOND: RecordError = RecordError::Run("go beyond the last index there is");
 
-/// Consecutive entries, borrowed from their bytes.
+/// A zero-copy view of an encoded run.
 #[derive(Debug)]
 pub struct Run<'a> {
     /// The first entry, without its body.
     first: Entry,
-    /// The length of its body.
+    /// The length of the first entry's body.
     first_bytes: usize,
-    /// The number of entries that follow it.
+    /// The number of entries after the first entry.
     further: u16,
     /// The bytes after the first record's header.
     bodies: &'a [u8],
 }
 
-/// Appends the record of `first`, and as many entries from the front of `behind` as fit the run and `bytes_max` bytes in total. Returns
-/// their number. A membership is never part of a run, because recovery reads every one of them.
+/// Encodes a run: `first`, followed by as many entries from `behind` as can join the run within `bytes_max` bytes in total. Returns the
+/// number of entries taken from `behind`. A membership entry never joins a run, because recovery reads every membership entry.
 pub fn encode<'a>(
     first: &'a Entry,
     behind: &mut Peekable<impl Iterator<Item = &'a Entry>>,
@@ -66,7 +66,7 @@ pub fn encode<'a>(
     further
 }
 
-/// The short header of an entry that follows `before`. `None` if the entry cannot be part of the run.
+/// Returns the delta header of `next` relative to `before`, or `None` if `next` cannot join the run.
 #[inline]
 fn head(before: &Entry, next: &Entry) -> Option<[u8; NEXT_BYTES]> {
     let follows = before.index < next.index
@@ -91,11 +91,11 @@ fn head(before: &Entry, next: &Entry) -> Option<[u8; NEXT_BYTES]> {
 }
 
 impl<'a> Run<'a> {
-    /// The run in `bytes`, with `further` entries after the first. A single entry is checked against its checksum here; those of several
-    /// are checked by [`each`](Self::each).
+    /// Parses the run in `bytes`, which has `further` entries after the first entry. Verifies the checksum only if the run has a single entry;
+    /// [`each`](Self::each) verifies the checksums of a longer run.
     ///
     /// # Errors
-    /// [`RecordError`] says what is wrong.
+    /// Returns a [`RecordError`] if the run is malformed.
     #[inline]
     pub fn decode(bytes: &'a [u8], further: u16) -> Result<Self, RecordError> {
         let (first, first_bytes) =
@@ -118,28 +118,28 @@ impl<'a> Run<'a> {
         Ok(Self { first, first_bytes, further, bodies })
     }
 
-    /// The first entry, without its body.
+    /// Returns the first entry, without its body.
     pub const fn first(&self) -> &Entry {
         &self.first
     }
 
-    /// The index of the last entry.
+    /// Returns the index of the last entry.
     pub fn last(&self) -> Index {
         Index(self.first.index.0 + u64::from(self.further))
     }
 
-    /// The size of all entries as separate records.
+    /// Returns the size of all entries as separate records.
     pub fn record_bytes(&self) -> usize {
         let further = usize::from(self.further);
         HEADER_BYTES * (further + 1) + self.bodies.len() - NEXT_BYTES * further
     }
 
-    /// The first entry, with a copy of its body.
+    /// Returns the first entry, with a copy of its body.
     pub fn into_first(self) -> Entry {
         Entry { body: Bytes::copy_from_slice(&self.bodies[..self.first_bytes]), ..self.first }
     }
 
-    /// All entries, each checked against its own checksum. `body` makes a body of its bytes. Ends after the first error.
+    /// Returns an iterator that decodes and verifies each entry, and ends after the first error. `body` converts a slice to an entry's body.
     pub fn each(self, body: impl Fn(&'a [u8]) -> Bytes) -> impl Iterator<Item = Result<Entry, RecordError>> {
         let Self { first, first_bytes, mut further, mut bodies } = self;
         let mut next = Some((first, first_bytes));
@@ -164,7 +164,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The entry that follows `before`, without its body, and the body's length.
+/// Decodes the delta header `head` relative to `before`. Returns the entry without its body, and the length of the body.
 #[inline]
 fn behind_of(before: &Entry, head: [u8; NEXT_BYTES]) -> (Entry, usize) {
     let mut from = &head[..];

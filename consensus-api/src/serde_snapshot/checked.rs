@@ -1,4 +1,4 @@
-//! Writes a state in the postcard format, and refuses a state that would not be restored as it is.
+//! Writes a state in the postcard format, and rejects a state that would not be restored unchanged.
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
@@ -15,19 +15,19 @@ use crate::encoding::schema::{Schema, UNCHECKED};
 use crate::encoding::{Format, checker};
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
-/// A format of the state `S`, as [`snapshot_with_serde!`](crate::snapshot_with_serde) lists them.
+/// A snapshot format of the state `S`, as listed in [`snapshot_with_serde!`](crate::snapshot_with_serde).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a snapshot format of `{S}`",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it, and implement `From` in both directions"
 )]
 pub trait StateFormat<S> {
-    /// The snapshot that writes the state in this format.
+    /// Returns a snapshot that writes `state` in this format.
     fn snapshot(state: S) -> SerdeForm<S>;
 
-    /// Reads such a snapshot.
+    /// Decodes a snapshot in this format.
     ///
     /// # Errors
-    /// [`Failure`] when the bytes are not in this format.
+    /// Returns [`Failure`] if the bytes are not in this format.
     fn read(from: &mut dyn Read) -> Result<S, Failure>;
 }
 
@@ -46,7 +46,7 @@ where
     }
 }
 
-/// The `Deserialize` side of a state's type.
+/// Type-erased access to the `Deserialize` implementation of a state.
 #[derive(Clone, Copy)]
 struct Reader {
     schema: fn(Format) -> &'static Schema,
@@ -54,7 +54,7 @@ struct Reader {
     read_back: fn(&[u8]) -> Option<u64>,
 }
 
-/// `SerdeSnapshot<S>` is a `Snapshot` for each `S: Serialize` and has no room for another field, so the readers are kept here.
+/// The reader of each state type. The registry is global because `SerdeSnapshot<S>` requires only `S: Serialize` and cannot gain a field.
 static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
 
 pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
@@ -65,8 +65,8 @@ pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
 }
 
 impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
-    /// A snapshot that is compared with the type's `Deserialize` implementation while it is written. Prefer it to `SerdeSnapshot(state)`,
-    /// which refuses only what `Serialize` alone shows.
+    /// Creates a snapshot that is checked against the type's `Deserialize` implementation while it is written. Prefer this function to
+    /// `SerdeSnapshot(state)`, which detects only the problems that are visible in `Serialize` alone.
     pub fn checked(state: S) -> Self {
         register::<S>();
         Self(state)
@@ -85,7 +85,7 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let mut bytes = Vec::new();
     write(&mut bytes)?;
     let original = fingerprint(&state, Format::Postcard);
-    // The decoded copy takes the place of this copy in memory.
+    // Drop the original first, so that only 1 copy is in memory.
     drop(state);
     if (reader.read_back)(&bytes) != original {
         return Err(io::Error::other(refusal(type_name::<S>(), &mismatch)));

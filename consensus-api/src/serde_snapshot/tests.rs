@@ -1,4 +1,4 @@
-//! Snapshots are read back in pieces, and anything else is refused.
+//! Tests of [`SerdeSnapshot`]: streaming, invalid input and I/O errors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ struct State {
     lent: Vec<Borrowing>,
 }
 
-/// Asks for bytes that outlive the call but keeps none, as `Uuid` does.
+/// A type that deserializes from borrowed bytes without keeping them, as `Uuid` does.
 #[derive(Clone, PartialEq, Debug)]
 struct Borrowing(u8);
 
@@ -116,7 +116,7 @@ thread_local! {
     static READ_BEFORE_THE_FIRST: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Counts the bytes read.
+/// A reader that adds the number of bytes read to `READ`.
 struct Counted<R>(R);
 
 impl<R: Read> Read for Counted<R> {
@@ -127,7 +127,7 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// Reports how much was read before it.
+/// A string that records in `READ_BEFORE_THE_FIRST` how many bytes were read before the first such string was decoded.
 #[derive(Serialize)]
 struct Telling(String);
 

@@ -1,4 +1,4 @@
-//! `Batch`: merging is the same as writing one after the other.
+//! Tests of `Batch`: writing a merged batch has the same effect as writing its parts in order.
 
 use bytes::Bytes;
 use proptest::prelude::*;

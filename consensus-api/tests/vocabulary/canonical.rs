@@ -1,4 +1,4 @@
-//! The canonical form of a serde snapshot, which initial members compare.
+//! Tests of the canonical encoding of serde snapshots, which the initial members of a cluster compare.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

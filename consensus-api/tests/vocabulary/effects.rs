@@ -1,4 +1,4 @@
-//! `Effects`: writes are numbered so that waiting for a number is waiting for the write.
+//! Tests of `Effects`, above all of the sequence numbers of writes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -9,7 +9,7 @@ fn hard_state(byte: u8) -> Op {
 }
 
 proptest! {
-    /// `true` writes, `false` takes.
+    /// In `steps`, `true` queues a write and `false` takes the batch.
     #[test]
     fn a_write_becomes_durable_with_the_batch_that_bears_its_number(steps in prop::collection::vec(any::<bool>(), 0..60)) {
         let mut effects = Effects::<()>::new();

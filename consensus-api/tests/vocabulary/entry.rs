@@ -1,4 +1,4 @@
-//! `Entry`: the commands that go into a body come out of it, without a copy.
+//! Tests of `Entry` and `Commands`: building a body, and reading its commands without a copy.
 
 use std::ops::Range;
 

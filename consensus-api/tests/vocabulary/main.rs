@@ -1,4 +1,4 @@
-//! Tests of the vocabulary from outside, as one program: each module takes one file of `src` and tries to break it.
+//! Tests of the crate's public types through the public API, mostly property tests. Each module covers a single type or format.
 
 mod batch;
 mod canonical;

@@ -1,4 +1,4 @@
-//! `Membership`: quorums agree with counting by hand, and the byte form with itself.
+//! Property tests of `Membership`: quorums are compared with naive counting, and the encoding must round-trip.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -111,7 +111,7 @@ fn left_over_bytes_are_refused() {
     assert!(Membership::decode(&longer).is_err());
 }
 
-/// On every disk and wire there is: when this fails, raise the versions instead of blessing the new bytes.
+/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
 fn the_bytes_of_a_membership() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");

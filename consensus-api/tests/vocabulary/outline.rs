@@ -1,4 +1,4 @@
-//! `LogSummary`: the shape it keeps is the shape of the log, whatever was written in whatever order.
+//! Tests of `LogSummary`, which must match a model of the full log after any sequence of operations.
 
 use proptest::prelude::*;
 use quorate_consensus_api::{Entry, Generation, Index, LogSummary, NodeId, Op, Run};
@@ -12,7 +12,7 @@ fn outline_of<'a>(ops: impl IntoIterator<Item = &'a Op>) -> LogSummary {
     outline
 }
 
-/// The runs of a log, found by walking over its entries.
+/// Computes the runs of a model log by iterating over its entries.
 fn runs_of(log: &Model) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (&index, entry) in &log.entries {

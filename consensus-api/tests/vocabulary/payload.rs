@@ -1,4 +1,4 @@
-//! `Payload`: typed values and raw bytes both come back as they went in, and nothing else does.
+//! Tests of `Payload`: serde values and raw bytes round-trip, and invalid bytes are rejected.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ fn a_count_larger_than_the_bytes_is_refused() {
     assert!(String::decode(claims_u64_max_elements).is_err());
 }
 
-/// A command of a few bytes may be answered with the same long value a thousand times, on every replica.
+/// The response to a tiny command may repeat a large value 1,000 times, on every replica.
 #[test]
 fn an_endless_value_is_refused_before_it_fills_the_memory() {
     let value = vec![Bytes::from(vec![7; 1 << 20]); 1000];
@@ -100,7 +100,7 @@ fn raw_bytes_are_not_copied() {
     assert_eq!(proposed.as_ptr(), bytes.as_ptr());
 }
 
-/// Its bytes do not tell which of the two it was.
+/// An untagged enum, whose postcard encoding does not identify the variant.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Ambiguous {

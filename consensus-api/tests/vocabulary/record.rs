@@ -1,4 +1,4 @@
-//! `record`: what goes in comes out, and damage is reported, never accepted.
+//! Tests of the record encoding: entries round-trip, and corruption is always detected.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -9,7 +9,7 @@ use quorate_consensus_api::{
 
 use crate::strategies::entries;
 
-/// Where the part under the checksum begins.
+/// The offset at which the checksummed part of a record begins.
 const CHECKED_FROM: usize = 32;
 
 fn encoded(entry: &Entry) -> BytesMut {
@@ -82,7 +82,7 @@ proptest! {
         decode_and_compare(&bytes.into())?;
     }
 
-    /// Random bytes hardly ever have the right checksum; these do.
+    /// Random bytes almost never have a valid checksum, so this test computes the checksum to reach the later checks.
     #[test]
     fn random_headers_with_a_true_checksum_never_panic(
         header in any::<[u8; HEADER_BYTES - CHECKED_FROM]>(),
@@ -100,7 +100,7 @@ proptest! {
     }
 }
 
-/// Decodes, and if that worked, encodes again: exactly the bytes taken must come out.
+/// Asserts that, if `bytes` decodes, encoding the entry again gives exactly the consumed bytes.
 fn decode_and_compare(bytes: &Bytes) -> Result<(), TestCaseError> {
     let mut rest = bytes.clone();
     if let Ok(entry) = record::decode(&mut rest) {
@@ -112,7 +112,7 @@ fn decode_and_compare(bytes: &Bytes) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// CRC32C bit by bit, so that the golden image does not rest on the library it checks.
+/// Computes CRC32C bit by bit, so that the golden bytes do not depend on the library under test.
 fn crc32c_by_hand(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 })
@@ -129,8 +129,8 @@ fn golden_entry() -> Entry {
     }
 }
 
-/// The format on every disk and wire there is. When this test fails, old logs can no longer be read: raise the
-/// format's version instead of blessing the new bytes.
+/// The encoding is on disk and on the wire. If this test fails, old logs are unreadable: raise the format version instead of updating the
+/// expected bytes.
 #[test]
 fn the_golden_image_of_a_record() {
     let golden: [&[u8]; 12] = [
@@ -173,7 +173,7 @@ fn fields_kept_for_later_are_refused_when_in_use() {
     }
 }
 
-/// Only the header is there: a reader that trusted the length would allocate, or wait for, up to 4 GiB.
+/// A reader that trusted the length in the header would allocate, or wait for, up to 4 GiB.
 #[test]
 fn a_length_beyond_the_limit_is_refused_from_the_header_alone() {
     for bytes_stated in [BODY_BYTES_MAX + 1, u32::MAX as usize] {

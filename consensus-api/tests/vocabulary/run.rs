@@ -1,11 +1,11 @@
-//! Entries that follow each other come back as they were, and whatever their bytes are changed to is refused or is entries.
+//! Tests of the compact encoding of consecutive entries (`record::run`): round trips, corruption and malformed runs.
 
 use bytes::Bytes;
 use quorate_consensus_api::record::run::{self, Joint, Run};
 use quorate_consensus_api::record::{HEADER_BYTES, RecordError};
 use quorate_consensus_api::{Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, ProposalId};
 
-/// An entry that is like its neighbours in everything that need not differ.
+/// Returns an entry with a body of `bytes` bytes that can share a run with the entries at neighbouring indices.
 fn entry(index: u64, bytes: usize) -> Entry {
     let proposal = ProposalId { node: NodeId(3), incarnation: Incarnation(9), sequence: index * 2 };
     let body = Bytes::from(vec![index as u8; bytes]);
@@ -33,7 +33,7 @@ fn a_run_comes_back_as_far_as_it_may_go() {
     assert_eq!(decoded(&bytes, further).as_deref(), Ok(&entries[..]));
     let (fewer, further) = encoded(&entries, bytes.len() - 1);
     assert_eq!(decoded(&fewer, further).as_deref(), Ok(&entries[..3]));
-    // The first always goes, and is a record like any other.
+    // The first entry is always encoded, as an ordinary record.
     let (first, further) = encoded(&entries, 0);
     assert_eq!((first.len(), further), (entries[0].record_len(), 0));
     assert_eq!(decoded(&first, 0).as_deref(), Ok(&entries[..1]));
@@ -73,7 +73,7 @@ fn entries_are_checked_in_place_whether_or_not_they_can_be_read() {
     let checksums: Vec<u8> = of(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
     let (bytes, further) = encoded(&of(200), usize::MAX);
     assert_eq!(run::check(&bytes, further), Ok(crc32c::crc32c(&checksums)));
-    // Of a kind that no version knows yet.
+    // An entry of an unknown kind does not decode, but its checksum can still be verified.
     let (mut newer, _) = encoded(&of(1), usize::MAX);
     newer[32] = 99;
     let checksum = crc32c::crc32c(&newer[32..]).to_le_bytes();

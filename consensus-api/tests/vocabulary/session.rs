@@ -1,4 +1,4 @@
-//! What a command in a session begins with.
+//! Tests of the encoding of `SessionOp`, the header of a command in a client session.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ proptest! {
     }
 }
 
-/// On every disk and wire there is: when this fails, raise the versions instead of blessing the new bytes.
+/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
 fn the_bytes_of_what_sessions_say() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");

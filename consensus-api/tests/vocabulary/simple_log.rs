@@ -1,5 +1,4 @@
-//! `Simple`: a plain `write` becomes a queue with a durable watermark: in order, one write at a time, dead after an
-//! error, and no task misses a wake-up.
+//! Tests of the `Simple` adapter: writes run in order and never concurrently, a failure poisons the storage, and no wake-up is lost.
 
 use std::io;
 use std::ops::Range;
@@ -16,17 +15,17 @@ use quorate_consensus_api::{
     NodeId, Op, Recovered, Simple, SimpleLog, StorageError, StoreId, WriteSeq,
 };
 
-/// What the test sees of a [`Gated`] log.
+/// The calls that a [`Gated`] log has received.
 #[derive(Default)]
 struct Seen {
-    /// Batches handed to `write`, in order.
+    /// The batches passed to `write`, in order.
     started: Vec<Batch>,
-    /// Opens the gate of the write under way.
+    /// The channel that completes the write in progress.
     gate: Option<oneshot::Sender<io::Result<()>>>,
     attached: usize,
 }
 
-/// A log whose writes end when the test says so.
+/// A log whose writes complete only when the test calls `finish_write`.
 #[derive(Clone, Default)]
 struct Gated(Arc<Mutex<Seen>>);
 
@@ -75,7 +74,7 @@ impl Wake for Wakes {
     }
 }
 
-/// A storage under test, its log and its task.
+/// The storage under test, with its log and a counter of wake-ups.
 struct Bench {
     log: Gated,
     storage: Simple<Gated>,
@@ -102,7 +101,7 @@ impl Bench {
     }
 }
 
-/// A batch that tells which one it is.
+/// Returns a batch that is identified by `seq`.
 fn batch(seq: u64) -> Batch {
     Batch::from_iter([Op::Put(Entry::noop(Generation::ZERO, Index(seq)))])
 }

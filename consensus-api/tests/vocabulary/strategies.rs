@@ -1,4 +1,4 @@
-//! Operations on a log, of every kind, for the tests that write many.
+//! Proptest strategies for entries and log operations.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -7,20 +7,20 @@ use quorate_consensus_api::{
     SnapshotMark,
 };
 
-/// All indices in these tests lie below this, so that operations meet each other.
+/// The exclusive upper bound of indices. It is small, so that operations often affect the same index.
 pub(crate) const INDEX_END: u64 = 16;
 
-/// A few generations, so that neighbours often share one.
+/// Generates generations from a small set, so that neighbouring entries often share a generation.
 pub(crate) fn generations() -> impl Strategy<Value = Generation> {
     (1..4_u64, 1..3_u64).prop_map(|(round, node)| Generation::new(round, NodeId(node)))
 }
 
-/// Any index, also the one before the log.
+/// Generates indices below `INDEX_END`, including 0.
 pub(crate) fn indices() -> impl Strategy<Value = Index> {
     (0..INDEX_END).prop_map(Index)
 }
 
-/// Entries of every kind with short bodies.
+/// Generates entries of several kinds with short bodies.
 pub(crate) fn entries() -> impl Strategy<Value = Entry> {
     let kinds = prop_oneof![Just(EntryKind::Commands), Just(EntryKind::Noop), Just(EntryKind::Membership)];
     let proposals = (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(node, incarnation, sequence)| {
@@ -36,7 +36,7 @@ pub(crate) fn entries() -> impl Strategy<Value = Entry> {
     )
 }
 
-/// Operations, most of them puts.
+/// Generates log operations, mostly puts.
 pub(crate) fn ops() -> impl Strategy<Value = Op> {
     let marks = (indices(), generations(), 1..5_u64).prop_map(|(index, generation, node)| {
         Op::SnapshotMark(SnapshotMark {
@@ -55,7 +55,7 @@ pub(crate) fn ops() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Up to `count` operations in a row.
+/// Generates sequences of fewer than `count` operations.
 pub(crate) fn many_ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(ops(), 0..count)
 }

@@ -1,4 +1,4 @@
-//! `Timing` and the arithmetic of time: errors name the limits, and nothing overflows.
+//! Tests of `Timing` validation, of election timers after a restart, and of saturating arithmetic on times and indices.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Changes of membership: by whom, in which steps, and what may come between.
+//! Tests of membership changes: their steps, and their interaction with elections, snapshots and reads.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::packets::{inject, is_append, is_order};
 
 const LONG: Duration = Duration::from_secs(3);
 
-/// The memberships that were committed, in order.
+/// Returns the memberships that were committed, in order.
 fn committed_memberships(cluster: &Cluster) -> Vec<Membership> {
     let entries = cluster.committed.values().filter(|entry| entry.kind == EntryKind::Membership);
     entries.map(|entry| Membership::decode(&entry.body).expect("it is one")).collect()
 }
 
-/// Node 1 leads this many voters. The others wait to be added.
+/// Returns a cluster of `voters` voters led by node 1, plus `joining` nodes that are not yet members.
 fn grown(voters: u64, joining: u64) -> Cluster {
     let mut cluster = Cluster::new(voters);
     (voters + 1..=voters + joining).for_each(|id| cluster.join(id));
@@ -50,14 +50,14 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     );
 }
 
-/// A learner that answers but does not catch up has as long as the option allows.
+/// A learner that responds but does not catch up fails the change only after `catch_up_timeout`.
 #[test]
 fn a_learner_that_answers_has_as_long_as_the_option_says() {
     let options = Options::default().catch_up_timeout(Duration::from_secs(60));
     let mut cluster = Cluster::with_options(voters([1]), options, 1);
     cluster.join(2);
     cluster.elect(1);
-    cluster.hung.insert(2); // it hears, and can acknowledge nothing
+    cluster.hung.insert(2); // node 2 responds to heartbeats, but cannot acknowledge entries
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run(Duration::from_secs(58));
     assert_eq!(cluster.outcomes(1, change).len(), 1);
@@ -65,8 +65,8 @@ fn a_learner_that_answers_has_as_long_as_the_option_says() {
     assert!(cluster.refusal(1, change).contains("node 2 did not catch up"));
 }
 
-/// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader that has committed nothing in its term may change nothing; and a change that an
-/// earlier leader appended is void once another entry replaces it.
+/// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader must not change the membership before its first commit. An earlier leader's
+/// change is void once its entry is overwritten.
 #[test]
 fn no_change_before_the_first_commit_of_the_term() {
     let mut cluster = Cluster::new(4);
@@ -96,7 +96,7 @@ fn no_change_before_the_first_commit_of_the_term() {
     assert!(never, "the change of term 1 must never be committed");
 }
 
-/// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself sees the change through, counts itself no longer,
+/// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the change without counting itself,
 /// transfers leadership, and sends nothing more.
 #[test]
 fn a_leader_that_removes_itself_hands_over_and_never_leads_again() {
@@ -115,7 +115,7 @@ fn a_leader_that_removes_itself_hands_over_and_never_leads_again() {
     assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), term));
 }
 
-/// Without a successor the removed leader steps down all the same.
+/// A removed leader steps down even if its leadership transfer fails.
 #[test]
 fn a_removed_leader_without_a_successor_steps_down() {
     let mut cluster = Cluster::led(3);
@@ -132,7 +132,7 @@ fn a_removed_leader_without_a_successor_steps_down() {
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
 
-/// hashicorp/raft#477, #526, jraft 1.2.4: a member that was removed while it was away returns with a high term, or with its old one.
+/// hashicorp/raft#477, #526, jraft 1.2.4: a member that was removed during a partition comes back, with its old term or a higher term.
 #[test]
 fn a_removed_member_that_returns_disturbs_no_leader() {
     let mut cluster = Cluster::led(3);
@@ -149,7 +149,7 @@ fn a_removed_member_that_returns_disturbs_no_leader() {
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), term));
 }
 
-/// A disk is lost, and its member removed and added again before the leader has forgotten how far it was.
+/// A member loses its disk, and is removed and added again while the leader still has its old match index.
 #[test]
 fn a_member_added_again_on_an_empty_disk_is_sent_everything() {
     let mut cluster = Cluster::led(3);
@@ -181,7 +181,7 @@ fn a_removed_member_that_listens_learns_of_it() {
     assert!(cluster.packets.iter().all(|packet| packet.to != 3), "and is sent nothing more");
 }
 
-/// etcd bd3c759, #12136: whatever leaders are elected during a change, one of them ends the joint membership once.
+/// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is left exactly once.
 #[test]
 fn a_joint_membership_is_left_exactly_once_across_leaders() {
     for stop_after in 0..8 {
@@ -205,8 +205,8 @@ fn a_joint_membership_is_left_exactly_once_across_leaders() {
     }
 }
 
-/// Thesis, section 4.2.2; found by the random schedules: only members that the end of a change removes hold that end, so
-/// their logs are longer than any that would remain. One of them has to be elected.
+/// Thesis, section 4.2.2: only removed members hold the final membership entry, so their logs are longer than the logs of all remaining
+/// voters. A removed member must therefore be elected.
 #[test]
 fn a_member_that_an_uncommitted_membership_removes_may_still_lead() {
     let mut cluster = grown(3, 1);
@@ -266,7 +266,7 @@ fn learners_come_and_go_in_one_step_and_voters_become_learners() {
     assert!(cluster.is_completed(1, promoted), "a learner that is up to date votes at once");
 }
 
-/// What is known of members travels with them, and changes without a joint membership.
+/// Addresses and stores follow their members through changes. Changing only an address or store needs no joint membership.
 #[test]
 fn the_membership_holds_addresses_and_stores() {
     let mut cluster = grown(3, 1);
@@ -286,7 +286,7 @@ fn the_membership_holds_addresses_and_stores() {
     assert_eq!(membership.store(NodeId(3)), None, "it went with its member");
 }
 
-/// A learner that needs a snapshot gets one before it becomes a voter.
+/// A learner that needs a snapshot receives the snapshot before it is promoted.
 #[test]
 fn a_learner_catches_up_by_a_snapshot() {
     let mut cluster = grown(1, 1);
@@ -303,7 +303,7 @@ fn a_learner_catches_up_by_a_snapshot() {
     assert_eq!(cluster.commit(2), cluster.commit(1));
 }
 
-/// raft-rs#363: a read that waits for a quorum is answered when a smaller one will do.
+/// raft-rs#363: a pending read completes as soon as a smaller quorum suffices.
 #[test]
 fn a_read_that_waits_while_the_quorum_shrinks_is_answered() {
     let mut cluster = Cluster::led(4);
@@ -318,7 +318,7 @@ fn a_read_that_waits_while_the_quorum_shrinks_is_answered() {
     assert_eq!(cluster.last(1), cluster.commit(1));
 }
 
-/// A node that waits to be added does not bootstrap and sends no requests.
+/// A node that waits to be added neither bootstraps nor campaigns.
 #[test]
 fn a_member_that_waits_to_be_added_is_silent() {
     let mut cluster = Cluster::new(1);

@@ -1,4 +1,4 @@
-//! When an entry is committed, and when a follower may apply it.
+//! Tests of the commit rule, on the leader and on followers.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn an_entry_of_an_earlier_term_is_committed_only_along_with_one_of_the_leaders_o
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Leader, 4));
     cluster.complete_writes(1);
     cluster.drop_all();
-    // It brings its entry of term 2 to node 3, so that a majority has it.
+    // Node 1 replicates its entry of term 2 to node 3, so that a majority has the entry.
     let append = append(1, leader_of(1), 0);
     inject(&mut cluster, 1, 3, 4, append, &[Entry::noop(leader_of(2), Index(2))]);
     cluster.complete_writes(3);
@@ -39,7 +39,7 @@ fn an_entry_of_an_earlier_term_is_committed_only_along_with_one_of_the_leaders_o
     let holders = [1, 2, 3].map(|id| cluster.rounds(id).get(1).copied());
     assert_eq!(holders, [Some(2); 3]);
     assert_eq!(cluster.commit(1), 0, "three of five hold the entry of term 2, and it is not committed");
-    // With an entry of term 4 on a majority, both are.
+    // Once an entry of term 4 is on a majority, both entries are committed.
     cluster.run_without(Duration::from_millis(500), &[5]);
     assert_eq!(cluster.commit(1), 3);
 }
@@ -54,7 +54,7 @@ fn four_members_commit_with_three() {
     assert_eq!(cluster.commit(1), 2);
 }
 
-/// NuRaft#57: a follower counts as committed only what is known to match the leader's log.
+/// NuRaft#57: a follower commits only entries that are known to match the leader's log.
 #[test]
 fn a_stale_tail_is_not_committed_by_an_empty_message() {
     let mut cluster = Cluster::new(3);
@@ -71,7 +71,7 @@ fn a_stale_tail_is_not_committed_by_an_empty_message() {
     assert_eq!(cluster.commit(3), 9);
 }
 
-/// An acknowledgement covers what was sent, not whatever else the follower's log holds behind it.
+/// An acknowledgement covers only the entries that were sent, not later entries in the follower's log.
 #[test]
 fn an_acknowledgement_never_covers_a_tail_that_was_not_sent() {
     let mut cluster = Cluster::new(3);
@@ -91,7 +91,7 @@ fn the_others_hear_of_a_commit_without_waiting_for_a_heartbeat() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [2, 2, 2]);
 }
 
-/// No correct leader contradicts a committed entry: the engine reports it and appends nothing.
+/// A correct leader never contradicts a committed entry, so the engine reports a fatal error and appends nothing.
 #[test]
 fn a_leader_that_contradicts_a_committed_entry_is_fatal() {
     let mut cluster = Cluster::led(3);

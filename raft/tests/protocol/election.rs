@@ -1,4 +1,4 @@
-//! Which member is elected, and which must not be.
+//! Tests of leader election: pre-vote, the election restriction, leader stickiness and timeouts.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn a_cluster_of_one_leads_at_once() {
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 1));
 }
 
-/// Thesis, section 3.4: randomised timeouts end split votes; exactly one leads, and stays.
+/// Thesis, section 3.4: randomized timeouts resolve split votes, and the elected leader is stable.
 #[test]
 fn of_five_members_exactly_one_comes_to_lead_and_stays() {
     let mut cluster = Cluster::new(5);
@@ -48,7 +48,7 @@ fn of_five_members_exactly_one_comes_to_lead_and_stays() {
     }
 }
 
-/// etcd#8243: the grant of a pre-vote must bear the term asked about, or a voter in an earlier term is ignored.
+/// etcd#8243: a granted pre-vote must carry the requested term, or the grant of a voter in an earlier term is ignored.
 #[test]
 fn a_voter_left_behind_in_an_earlier_term_still_helps_to_elect() {
     let mut cluster = Cluster::new(3);
@@ -60,7 +60,7 @@ fn a_voter_left_behind_in_an_earlier_term_still_helps_to_elect() {
     assert_eq!(cluster.leader(), Some(1));
 }
 
-/// etcd#8501: the long log catches up in terms by the refusal of the late term; the short log never wins.
+/// etcd#8501: the member with the longer log learns the later term from a rejection. The member with the shorter log never wins.
 #[test]
 fn a_long_log_in_an_early_term_and_a_short_log_in_a_late_one_elect_a_leader() {
     let mut cluster = Cluster::new(3);
@@ -72,8 +72,7 @@ fn a_long_log_in_an_early_term_and_a_short_log_in_a_late_one_elect_a_leader() {
     assert!(cluster.round(3) > 9);
 }
 
-/// etcd#8334, raft-rs#83: a member that asks for pre-votes has given up the old leader, so two that ask at once do not
-/// block each other.
+/// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so 2 simultaneous pre-candidates do not block each other.
 #[test]
 fn two_followers_that_lose_their_leader_at_once_elect_one_of_themselves() {
     let mut cluster = Cluster::led(3);
@@ -83,10 +82,10 @@ fn two_followers_that_lose_their_leader_at_once_elect_one_of_themselves() {
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
 
-/// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a refused vote resets the election timeout.
+/// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a rejected vote resets the election timeout.
 #[test]
 fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
-    let mut cluster = Cluster::led(5); // of three, the voter would not even wait: see below
+    let mut cluster = Cluster::led(5); // with 3 members, node 2 would campaign at once (see the next test)
     cluster.write(1);
     cluster.crash(1);
     let deadline = cluster.engine(2).deadline();
@@ -104,7 +103,7 @@ fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
     assert_eq!(cluster.role(2), Role::Leader);
 }
 
-/// Under load the log of one follower is usually behind, and only the other can succeed the leader.
+/// Under load, a follower's log is usually behind, so only the other follower can succeed the leader.
 #[test]
 fn the_only_follower_that_can_win_runs_as_soon_as_the_other_has_asked() {
     for is_leader_silent in [false, true] {
@@ -121,7 +120,7 @@ fn the_only_follower_that_can_win_runs_as_soon_as_the_other_has_asked() {
     }
 }
 
-/// redpanda#30817: a follower that refuses entries has a leader all the same.
+/// redpanda#30817: a rejected append still resets the election timer.
 #[test]
 fn a_follower_far_behind_under_a_live_leader_holds_no_elections() {
     let mut cluster = Cluster::led(3);
@@ -134,7 +133,7 @@ fn a_follower_far_behind_under_a_live_leader_holds_no_elections() {
     assert_eq!((cluster.role(3), cluster.round(3), cluster.commit(3)), (Role::Follower, 1, 1));
 }
 
-/// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3.
+/// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3: messages from a non-member are ignored while the leader is live.
 #[test]
 fn an_unknown_node_with_a_high_term_disturbs_no_leader() {
     let mut cluster = Cluster::led(3);
@@ -148,7 +147,7 @@ fn an_unknown_node_with_a_high_term_disturbs_no_leader() {
     assert_eq!((cluster.role(1), [1, 2, 3].map(|id| cluster.round(id))), (Role::Leader, [1; 3]));
 }
 
-/// NuRaft#531: two leaders in one term mean that a promise was broken; the engine stops rather than choose.
+/// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of choosing a leader.
 #[test]
 fn a_second_leader_in_the_same_term_is_fatal_and_no_panic() {
     let mut cluster = Cluster::led(3);
@@ -201,7 +200,7 @@ fn equal_seeds_do_not_make_equal_timeouts() {
     assert!(deadlines.iter().all(|deadline| *deadline >= soonest && *deadline <= latest));
 }
 
-/// MicroRaft e34e831: the largest term is the end, not the beginning again.
+/// MicroRaft e34e831: the term never wraps around.
 #[test]
 fn a_term_at_the_largest_number_stops_the_engine_and_never_wraps() {
     let mut cluster = Cluster::new(3);
@@ -215,7 +214,7 @@ fn a_term_at_the_largest_number_stops_the_engine_and_never_wraps() {
     assert_eq!(cluster.commit(3), 0);
 }
 
-/// CCF#8094: a candidate that yields within its term has still voted in it.
+/// CCF#8094: a candidate that steps down within its term has still voted in that term.
 #[test]
 fn a_candidate_that_steps_down_keeps_its_vote() {
     let mut cluster = Cluster::new(3);
@@ -231,7 +230,7 @@ fn a_candidate_that_steps_down_keeps_its_vote() {
     assert!(!granted(&mut cluster, 1));
 }
 
-/// Repeated votes of one member count once.
+/// Duplicated votes of a member count once.
 #[test]
 fn a_vote_that_arrives_twice_counts_once() {
     let mut cluster = Cluster::new(5);
@@ -250,7 +249,7 @@ fn a_vote_that_arrives_twice_counts_once() {
     assert!(cluster.take(is_append).is_empty());
 }
 
-/// The first attempt may come before the members are connected.
+/// The first early election may fail because the members are not connected yet.
 #[test]
 fn a_member_that_reaches_others_only_later_asks_for_votes_then() {
     let mut cluster = Cluster::new(3);
@@ -261,7 +260,7 @@ fn a_member_that_reaches_others_only_later_asks_for_votes_then() {
     assert_eq!(cluster.leader(), Some(1));
 }
 
-/// A follower that restarts and reaches the leader later than others leaves it alone.
+/// A restarted follower that reaches the other follower before the leader does not depose the leader.
 #[test]
 fn a_follower_that_starts_again_disturbs_no_leader() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,4 @@
-//! Lease reads: what Raft adds to the laws of all leaders.
+//! Raft-specific tests of lease reads. The tests for all leader-based engines are in `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::Cluster;
 use crate::election::{granted, vote_request};
 use crate::packets::{OfRaft, Packet, inject, is_order};
 
-/// So many voters with leases for clocks that drift by a tenth, led by node 1, which just heard from all.
+/// Returns a cluster of `count` voters with leases for a clock drift of 10 %. Node 1 is leader, and all followers have just responded.
 fn leased(count: u64, seed: u64) -> Cluster {
     let mut cluster = Cluster::with_options(voters(1..=count), OfRaft::with_leases(100_000), seed);
     cluster.elect(1);
@@ -51,7 +51,7 @@ fn a_new_leader_holds_no_lease_before_its_first_commit() {
     assert_eq!(cluster.lease_read(2, 1), None);
 }
 
-/// A restarted voter does not remember its lease, so it waits before it votes for any candidate.
+/// A restarted voter does not remember which lease it supported, so it waits before it votes for any candidate.
 #[test]
 fn a_voter_that_restarted_gives_no_vote_for_an_election_timeout() {
     let mut cluster = leased(3, 1);
@@ -89,8 +89,8 @@ fn is_pre_vote(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::RequestVote { candidacy: Candidacy::Pre, .. })
 }
 
-/// Nodes 2 and 3 lose the leader for a while and ask each other for pre-votes. Node 3 campaigns, and refuses in its later term the pre-vote
-/// of node 2. By then node 2 hears its leader again, and has renewed its lease.
+/// Nodes 2 and 3 lose contact with the leader and send each other pre-votes. Node 3 campaigns, and rejects the pre-vote of node 2 with its
+/// later term. By the time the rejection arrives, node 2 has leader contact again and has renewed the leader's lease.
 #[test]
 fn a_refusal_of_a_later_term_ends_no_lease() {
     let mut tried = 0;
@@ -105,7 +105,7 @@ fn a_refusal_of_a_later_term_ends_no_lease() {
         let waits = |id| cluster.engine(id).deadline().since(cluster.member(id).now);
         let silence = waits(2).max(waits(3)) + Duration::from_millis(20);
         if silence > timing().election_timeout_min * 8 / 5 {
-            continue; // the leader would give up before
+            continue; // the leader would step down first
         }
         tried += 1;
         let (mut passed, mut from_2, mut from_3) = (Duration::ZERO, Vec::new(), Vec::new());
@@ -140,7 +140,7 @@ fn a_refusal_of_a_later_term_ends_no_lease() {
     assert!(tried > 0);
 }
 
-/// Node 1 of two removes itself, and misses that this is committed. Node 2 alone is a quorum from then on.
+/// Node 1 of 2 removes itself, and never learns that the removal is committed. From then on, node 2 alone is a quorum.
 #[test]
 fn a_lone_voter_that_starts_waits_for_the_lease_of_a_removed_leader() {
     let mut cluster = leased(2, 1);

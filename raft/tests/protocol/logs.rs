@@ -1,4 +1,4 @@
-//! Logs made up for a test, as they lie on disk.
+//! Builders of on-disk logs for the tests.
 
 use bytes::Bytes;
 use consensus_api::{Entry, Generation, Index, Membership, NodeId, Op, SnapshotMark};
@@ -6,8 +6,8 @@ use testkit::protocol::Image;
 
 use crate::Cluster;
 
-/// A log: entries of these terms from `base + 1` on, behind a snapshot at `base` if there is one. The leader of term t
-/// is node `leader_of(t)`.
+/// Returns a disk in `term` with 1 entry per element of `terms`, starting at index `base + 1`. If `base > 0`, a snapshot covers the log up to
+/// `base`. The entries have the generations of [`leader_of`].
 pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membership) -> Image {
     let mut image = Image::default();
     let mut ops = vec![hard_state(term, None)];
@@ -24,18 +24,18 @@ pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membershi
     image
 }
 
-/// Starts a member on such a log.
+/// Starts member `id` on the log that [`log_of`] builds.
 pub(crate) fn give_log(cluster: &mut Cluster, id: u64, base: u64, term: u64, terms: &[u64]) {
     let image = log_of(base, term, terms, &cluster.founders);
     cluster.add(id, image);
 }
 
-/// The leader of a term in the logs that [`log_of`] makes up.
+/// Returns the generation of `term` in the logs that [`log_of`] builds.
 pub(crate) fn leader_of(term: u64) -> Generation {
     Generation::new(term, NodeId(term % 3 + 1))
 }
 
-/// Term and vote as they lie on disk.
+/// Returns the write of an encoded term and vote.
 pub(crate) fn hard_state(term: u64, vote: Option<u64>) -> Op {
     let mut bytes = vec![1];
     bytes.extend(term.to_le_bytes());

@@ -1,10 +1,10 @@
-//! Raft, chapter by chapter: each test is an incident, named after what it shows. Where another implementation shipped
-//! the bug, its report is cited; "thesis" is Ongaro 2014.
+//! Scenario tests of the Raft engine, with a module per subject. A test for a bug that another implementation shipped cites the bug's
+//! report. "Thesis" is Ongaro 2014.
 
 mod changes;
 mod commit;
 mod election;
-/// What Raft has in common with all engines that have a leader.
+/// The tests that every leader-based engine must pass.
 mod laws {
     testkit::laws_of_leaders!(crate::packets::OfRaft);
 }
@@ -23,5 +23,5 @@ mod transfers;
 
 use quorate_raft::Raft;
 
-/// Members that run Raft, driven by a test.
+/// A simulated Raft cluster whose messages, disks and clocks the test controls.
 type Cluster = testkit::protocol::Cluster<Raft>;

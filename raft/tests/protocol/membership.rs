@@ -1,4 +1,4 @@
-//! Whose votes count, and from when.
+//! Tests of the active membership: which members count in a quorum, and from when.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ fn membership_entry(generation: Generation, index: u64, membership: &Membership)
     entry
 }
 
-/// A log whose first entry is of this term, and whose second is an uncommitted membership.
+/// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted `membership`.
 fn log_with(membership: &Membership, term: u64, founders: &Membership) -> Image {
     let mut image = log_of(0, term, &[1], founders);
     image.write([Op::Put(membership_entry(leader_of(1), 2, membership))].into_iter().collect());
     image
 }
 
-/// etcd#10998: a member that has not received its promotion yet is a voter for those that have.
+/// etcd#10998: a learner that has not received its promotion yet is already a voter for the members that have.
 #[test]
 fn a_learner_that_is_asked_for_its_vote_gives_it() {
     let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few members");
@@ -38,7 +38,7 @@ fn a_learner_that_is_asked_for_its_vote_gives_it() {
     assert!(granted(&mut cluster, 3));
 }
 
-/// hashicorp/raft#308, #483: learners fill no quorum, of whichever kind.
+/// hashicorp/raft#308, #483: learners count in no quorum, whether for elections, commits or reads.
 #[test]
 fn learners_neither_elect_nor_commit_nor_confirm_reads_nor_campaign() {
     let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("a few members");
@@ -56,7 +56,7 @@ fn learners_neither_elect_nor_commit_nor_confirm_reads_nor_campaign() {
     assert_eq!(cluster.leader(), None, "without a quorum of voters there is no leader");
 }
 
-/// NuRaft#67; thesis, section 4.1: a configuration counts from the moment it is appended.
+/// NuRaft#67; thesis, section 4.1: a membership is active as soon as it is appended.
 #[test]
 fn a_candidate_counts_votes_by_the_uncommitted_membership_it_holds() {
     let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
@@ -94,7 +94,7 @@ fn a_joint_membership_elects_and_commits_by_both_majorities() {
     assert!(cluster.commit(1) >= 1);
 }
 
-/// Thesis, section 4.1: truncating the entry of a membership brings back the one before it.
+/// Thesis, section 4.1: truncating a membership entry restores the previous membership.
 #[test]
 fn an_uncommitted_membership_that_is_truncated_is_in_force_no_longer() {
     let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
@@ -126,8 +126,8 @@ fn no_node_campaigns_before_a_committed_membership_is_applied() {
     assert_eq!(cluster.role(2), Role::Candidate);
 }
 
-/// openraft#1796, etcd#12359: long logs in early terms and short logs in late terms, the long ones already under a
-/// joint membership.
+/// openraft#1796, etcd#12359: some members have long logs with a joint membership in early terms, and the other members have short logs in
+/// late terms.
 #[test]
 fn cohorts_that_differ_in_terms_logs_and_membership_converge_on_a_leader() {
     let old = voters(1..=6);

@@ -1,4 +1,4 @@
-//! The byte form of messages.
+//! Golden tests of the encoding of Raft messages.
 
 use consensus_api::{Generation, Index, NodeId, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Term};
@@ -23,7 +23,7 @@ fn one_of_each() -> Vec<Message> {
     .to_vec()
 }
 
-/// The kind, the term, and the fields in their order.
+/// The expected encodings in hexadecimal: the tag, the term, and the fields in order.
 const GOLDEN: [&str; 9] = [
     "01 feffffffffffffff 0300000000000100 0009000000000000 00",
     "02 feffffffffffffff 0001",

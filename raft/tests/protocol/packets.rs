@@ -1,4 +1,4 @@
-//! Messages of Raft on their way, and their kinds.
+//! Builders and predicates for Raft messages in flight.
 
 use consensus_api::{Entry, Generation, Index, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Options, Raft, Term};
@@ -8,7 +8,7 @@ use crate::Cluster;
 
 pub(crate) type Packet = testkit::protocol::Packet<Message>;
 
-/// Raft, for the tests that all engines with a leader share.
+/// The adapter that runs the shared tests of leader-based engines on Raft.
 pub(crate) struct OfRaft;
 
 impl Subject for OfRaft {
@@ -29,18 +29,18 @@ impl Subject for OfRaft {
     }
 }
 
-/// Hands a message to a member, as if it had come over the network.
+/// Delivers a message to the member `to`, as if `from` had sent it over the network.
 pub(crate) fn inject(cluster: &mut Cluster, from: u64, to: u64, term: u64, body: Body, entries: &[Entry]) {
     let message = Message { term: Term(term), body };
     cluster.deliver(&Packet { from, to, message, entries: entries.to_vec() });
 }
 
-/// Entries follow the one at `prev`, and everything up to `commit` is committed.
+/// Returns an append for the entries after `prev`, with the commit index `commit`.
 pub(crate) const fn append(prev: u64, prev_generation: Generation, commit: u64) -> Body {
     Body::Append { prev: Index(prev), prev_generation, commit: Index(commit), round: ReadRound(0) }
 }
 
-/// A heartbeat of a leader that reports no commit.
+/// A heartbeat with the commit index 0.
 pub(crate) const HEARTBEAT: Body =
     Body::Heartbeat { commit: Index::ZERO, commit_generation: Generation::ZERO, round: ReadRound(0) };
 

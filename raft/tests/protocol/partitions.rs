@@ -1,13 +1,13 @@
-//! Partial connectivity: the third case of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), on three members and five. What Raft cannot
-//! solve of it: a voter refuses a candidate whose log is shorter than its own. The other two cases are laws of all leaders.
+//! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with 3 and 5 members. This file has the constrained
+//! election, which Raft's election restriction can block. The other 2 scenarios are among the tests for all leader-based engines.
 
 use consensus_api::{Engine, Membership, NodeId};
 use testkit::protocol::{Links, one_timeout, timing};
 
 use crate::Cluster;
 
-/// Constrained: all reach one hub only, the old leader is gone, and the hub's log is behind. Of three members, the hub votes for the one
-/// that is left. Of five, only the hub reaches a quorum, but no member votes for it: Raft has no leader until one more link is back.
+/// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is behind. With 3 members, the hub votes for
+/// the remaining member. With 5, only the hub reaches a quorum but gets no votes, so there is no leader until another link is restored.
 #[test]
 fn a_hub_that_lacks_the_newest_entries_cannot_lead_and_others_need_a_quorum() {
     for count in [3, 5] {
@@ -23,7 +23,7 @@ fn a_hub_that_lacks_the_newest_entries_cannot_lead_and_others_need_a_quorum() {
             println!("engine raft, constrained, {count} members: node {leader} leads after {took:?}");
             let holds_the_newest = leader == 3 || (count, leader) == (5, 4);
             assert!(holds_the_newest, "the leader lacks entries: {leader}");
-            // Of five they have waited before the link was back.
+            // With 5 members, the election timeout elapsed before the link was restored.
             let waited = count == 5 || took >= *one_timeout().start();
             assert!(waited && took <= *one_timeout().end(), "{took:?}");
             cluster.assert_stays(&star, leader);
@@ -31,7 +31,7 @@ fn a_hub_that_lacks_the_newest_entries_cannot_lead_and_others_need_a_quorum() {
     }
 }
 
-/// Otherwise it would never report that it was removed, nor ask another member.
+/// A learner that kept its unresponsive leader would never report that it was removed, nor contact another member.
 #[test]
 fn a_learner_notices_that_its_leader_is_silent() {
     let voters = [1, 2, 3].map(NodeId);

@@ -1,4 +1,4 @@
-//! What is durable before it is sent, and what a restart finds.
+//! Tests of durability: what must be on disk before a message is sent, and what survives a restart.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -28,7 +28,7 @@ fn a_vote_that_is_not_durable_is_never_heard_of() {
     assert_eq!(votes[0].to, 3);
 }
 
-/// hashicorp/raft#661: term and vote are one write, so no crash can part them.
+/// hashicorp/raft#661: term and vote are a single write, so a crash cannot separate them.
 #[test]
 fn a_vote_survives_a_crash_together_with_its_term() {
     let mut cluster = Cluster::new(3);
@@ -45,7 +45,7 @@ fn a_vote_survives_a_crash_together_with_its_term() {
     assert_eq!(cluster.take(is_granted_vote).len(), 1, "the same answer to the same candidate");
 }
 
-/// jraft#1245: a candidate asks for votes once its own is durable, and counts it only then.
+/// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is durable.
 #[test]
 fn no_request_for_votes_leaves_before_the_own_vote_is_durable() {
     let mut cluster = Cluster::new(3);
@@ -65,7 +65,7 @@ fn no_request_for_votes_leaves_before_the_own_vote_is_durable() {
     assert_eq!(cluster.role(1), Role::Leader);
 }
 
-/// raft-java#57: a term that was begun is never begun again.
+/// raft-java#57: a member never starts the same term twice.
 #[test]
 fn a_term_begun_by_a_timeout_survives_a_restart() {
     let mut cluster = Cluster::new(3);
@@ -78,7 +78,7 @@ fn a_term_begun_by_a_timeout_survives_a_restart() {
     assert_eq!(cluster.round(1), 1);
 }
 
-/// Patterns of Distributed Systems, "Write-Ahead Log": decide in memory, answer when it is durable.
+/// Patterns of Distributed Systems, "Write-Ahead Log": a follower appends in memory, and responds once the entry is durable.
 #[test]
 fn entries_are_acknowledged_once_they_are_durable() {
     let mut cluster = Cluster::led(3);
@@ -91,7 +91,7 @@ fn entries_are_acknowledged_once_they_are_durable() {
     assert!(matches!(cluster.packets[0].message.body, Body::Accepted { matched: Index(2), .. }));
 }
 
-/// An acknowledgement that waits for the disk while the term moves on does not leave: what it says may be replaced.
+/// An acknowledgement is dropped if the term changes while it waits for the disk, because the acknowledged entries may be replaced.
 #[test]
 fn an_acknowledgement_of_an_earlier_term_never_leaves() {
     let mut cluster = Cluster::led(3);
@@ -103,7 +103,7 @@ fn an_acknowledgement_of_an_earlier_term_never_leaves() {
     assert!(cluster.packets.is_empty());
 }
 
-/// etcd#14370: a leader counts itself by what its own disk has confirmed; alone, that is all there is.
+/// etcd#14370: a leader counts itself only up to its durable index, even if it is the only voter.
 #[test]
 fn a_cluster_of_one_commits_nothing_before_its_disk_has_it() {
     let mut cluster = Cluster::led(1);
@@ -119,7 +119,7 @@ fn a_cluster_of_one_commits_nothing_before_its_disk_has_it() {
     assert_eq!(cluster.commit(1), 3);
 }
 
-/// Thesis, section 10.2.1: the others' disks are a quorum too.
+/// Thesis, section 10.2.1: the followers alone can form the quorum.
 #[test]
 fn an_entry_may_be_committed_before_the_leaders_own_disk_has_it() {
     let mut cluster = Cluster::led(3);
@@ -132,8 +132,8 @@ fn an_entry_may_be_committed_before_the_leaders_own_disk_has_it() {
     assert_eq!(pair.commit(1), 1, "one follower of two members is none");
 }
 
-/// etcd-io/raft#8; here the disk finishes three writes of one entry, of three terms, late and in order. Only the last is about an entry
-/// that the log still holds.
+/// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in order. Only the last write is for the
+/// entry that the log still holds.
 #[test]
 fn late_completions_of_replaced_writes_prove_nothing() {
     let mut cluster = Cluster::new(7);
@@ -157,7 +157,7 @@ fn late_completions_of_replaced_writes_prove_nothing() {
     assert!(matches!(cluster.packets[0].message.body, Body::Accepted { matched: Index(12), .. }));
 }
 
-/// etcd's hard state could be ahead of the entries (tikv#10078); here a watermark beyond the log is cut to it.
+/// tikv#10078: the persisted commit index could be ahead of the entries. Recovery caps the watermark at the last index.
 #[test]
 fn a_watermark_beyond_the_log_is_no_commit_index() {
     let mut cluster = Cluster::new(3);
@@ -169,7 +169,7 @@ fn a_watermark_beyond_the_log_is_no_commit_index() {
     assert_eq!(cluster.commit(2), 10, "the snapshot at least is committed");
 }
 
-/// The watermark is written with other writes, seldom, and never before its entries.
+/// The watermark is piggybacked on other writes at intervals, and is never written before its entries.
 #[test]
 fn a_restart_starts_from_a_recent_watermark() {
     let mut cluster = Cluster::led(3);
@@ -180,7 +180,7 @@ fn a_restart_starts_from_a_recent_watermark() {
     }
 }
 
-/// redpanda#3003, RATIS-2154: the proposals of a deposed leader fail or commit. The entries in their place do not answer them.
+/// redpanda#3003, RATIS-2154: a deposed leader's proposal either commits or fails. The entry that replaces it must not complete it.
 #[test]
 fn a_proposal_that_was_replaced_is_settled_as_lost() {
     let mut cluster = Cluster::led(3);
@@ -199,7 +199,7 @@ fn a_proposal_that_was_replaced_is_settled_as_lost() {
     assert!(cluster.committed.values().all(|entry| entry.proposal != proposal));
 }
 
-/// Raft's log has no holes, its terms never fall, and none lies in the future: anything else is refused at start.
+/// Recovery rejects a log with holes, with decreasing terms, or with a term beyond the current term.
 #[test]
 fn a_log_that_no_raft_wrote_is_refused_with_a_reason() {
     let cluster = Cluster::new(3);
@@ -228,7 +228,7 @@ fn a_log_that_no_raft_wrote_is_refused_with_a_reason() {
     assert!(recover(&cut(vec![hard_state(9, Some(2))])).is_ok());
 }
 
-/// The same state, event and seed: the same effects; and time and dice do not show in the fingerprint.
+/// The same state, event and seed give the same effects. Time and random state do not affect the fingerprint.
 #[test]
 fn an_engine_is_a_function_of_its_inputs() {
     use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,4 @@
-//! Random schedules of Raft.
+//! Randomized simulation of Raft with crashes and partitions.
 
 use quorate_raft::{Options, Raft};
 use testkit::protocol::laws::schedules::{Odds, keep_every_law};

@@ -1,4 +1,4 @@
-//! Linearizable reads: what Raft adds to the laws of all leaders.
+//! Raft-specific tests of linearizable reads. The tests for all leader-based engines are in `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn a_leader_answers_a_read_after_one_round_and_without_the_disk() {
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
 }
 
-/// jraft#1109: alone, a restarted member answers at once, and with what it had committed.
+/// jraft#1109: after a restart, a sole voter serves reads as soon as its first entry is durable, and they cover its earlier commits.
 #[test]
 fn a_cluster_of_one_answers_at_once_also_after_a_restart() {
     let mut cluster = Cluster::led(1);
@@ -39,7 +39,7 @@ fn a_cluster_of_one_answers_at_once_also_after_a_restart() {
     assert_eq!(cluster.answer(1, 2), Some(Ok(3)));
 }
 
-/// etcd-io/raft#397, etcd#20418: answers to earlier messages confirm no later read.
+/// etcd-io/raft#397, etcd#20418: responses to earlier messages do not confirm a later read.
 #[test]
 fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
     let mut cluster = Cluster::led(3);
@@ -47,12 +47,12 @@ fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
     cluster.deliver_only(is_heartbeat);
     let answers = cluster.take(is_answer_to_heartbeat);
     assert_eq!(answers.len(), 2);
-    // Meanwhile the others elect node 2, and write.
+    // Meanwhile the other members elect node 2, which commits a write.
     cluster.campaign(2);
     cluster.settle_without(&[1]);
     cluster.write_without(2, 1, &[1]);
     assert_eq!(cluster.commit(2), 3);
-    // The deposed leader begins another read; then the old answers arrive, repeated.
+    // The deposed leader starts another read. Then duplicates of the old responses arrive.
     cluster.read(1, 2);
     for _ in 0..3 {
         answers.iter().for_each(|packet| cluster.deliver(packet));
@@ -63,7 +63,7 @@ fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
     assert_eq!(cluster.answer(1, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// A lost round is made good by the next heartbeat; entries and their acknowledgements confirm as well.
+/// The next heartbeat replaces a lost read round. Appends and their acknowledgements confirm reads too.
 #[test]
 fn a_read_whose_messages_are_lost_is_answered_with_the_next_heartbeat() {
     let mut cluster = Cluster::led(3);
@@ -89,7 +89,7 @@ fn a_leader_that_is_deposed_refuses_the_reads_it_holds() {
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
 
-/// Reads under write load: entries that are on their way anyway ask, and their acknowledgements answer.
+/// Under write load, read rounds are piggybacked on appends and their acknowledgements.
 #[test]
 fn reads_cost_no_message_while_entries_flow() {
     let mut cluster = Cluster::led(3);
@@ -105,7 +105,7 @@ fn reads_cost_no_message_while_entries_flow() {
     assert!((1..=100).all(|read| matches!(cluster.answer(1, read), Some(Ok(_)))));
 }
 
-/// When nothing more is written, reads that waited for entries to carry them do not wait on.
+/// A read that waits to be piggybacked gets its own round once no more entries are sent.
 #[test]
 fn reads_that_waited_for_entries_go_by_themselves_when_there_are_none() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,4 @@
-//! How entries reach the others, and what happens when they do not.
+//! Tests of log replication: flow control, conflicts, and lost, duplicated or invalid messages.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn only_a_leader_takes_proposals() {
     assert_eq!(cluster.member(1).proposals, [(proposal, accepted)]);
 }
 
-/// Entries go out ahead of their acknowledgement; while the window is full they gather, and the next frame takes all.
+/// Appends are pipelined. While the window is full, entries accumulate, and the next frame carries all of them.
 #[test]
 fn entries_gather_while_the_window_is_full() {
     let mut cluster = limited(3, limits(2, 1 << 20));
@@ -66,7 +66,7 @@ fn the_window_is_limited_in_bytes_and_a_large_entry_still_goes() {
     assert_eq!(cluster.take(is_append).len(), 1);
 }
 
-/// etcd e419ba5: going back and forth between probing and streaming leaves no byte behind in the accounts.
+/// etcd e419ba5: switching between probing and replicating does not leak bytes in flight.
 #[test]
 fn the_window_is_empty_after_a_thousand_turns_of_probing_and_streaming() {
     let mut cluster = limited(2, limits(4, 1 << 20));
@@ -82,8 +82,8 @@ fn the_window_is_empty_after_a_thousand_turns_of_probing_and_streaming() {
     }
 }
 
-/// Head-of-line blocking makes elections out of large entries: a heartbeat has a lane of its own, and waits for neither
-/// the window nor the disk.
+/// Head-of-line blocking behind large entries would cause elections. Heartbeats therefore use their own lane, and wait for neither the
+/// window nor the disk.
 #[test]
 fn heartbeats_never_wait_behind_entries() {
     let mut cluster = limited(3, limits(1, 1));
@@ -100,7 +100,7 @@ fn heartbeats_never_wait_behind_entries() {
     assert!(!cluster.take(is_heartbeat).is_empty(), "entries are being read from disk");
 }
 
-/// Entries that have to be read from disk are asked for again once they are there, and only once at a time.
+/// Entries that must be read from disk are requested again once they are loaded, with 1 request at a time.
 #[test]
 fn entries_that_are_on_disk_only_go_out_once_they_are_loaded() {
     let mut cluster = Cluster::led(2);
@@ -116,7 +116,7 @@ fn entries_that_are_on_disk_only_go_out_once_they_are_loaded() {
     assert!(cluster.packets.is_empty(), "an answer that was not asked for changes nothing");
 }
 
-/// Thesis, section 3.5, end: one refusal per conflicting term. yugabyte#32876: also with one entry to a message.
+/// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also holds with 1 entry per message.
 #[test]
 fn a_conflicting_tail_costs_one_refusal_per_term() {
     let mut cluster = Cluster::new(3);
@@ -136,7 +136,7 @@ fn a_conflicting_tail_costs_one_refusal_per_term() {
     assert_eq!(cluster.rounds(3), cluster.rounds(1));
 }
 
-/// An old message must not cut short what newer ones brought.
+/// A delayed append must not truncate the entries of newer appends.
 #[test]
 fn a_message_that_arrives_again_or_late_truncates_nothing() {
     let mut cluster = Cluster::led(3);
@@ -150,7 +150,7 @@ fn a_message_that_arrives_again_or_late_truncates_nothing() {
     assert_eq!(cluster.commit(1), 4);
 }
 
-/// hashicorp/raft#695: heartbeats between any two steps of replication leave the logs alone.
+/// hashicorp/raft#695: a heartbeat between any 2 steps of replication does not affect the logs.
 #[test]
 fn heartbeats_between_all_steps_of_replication_do_no_harm() {
     let mut cluster = Cluster::led(3);
@@ -175,7 +175,7 @@ fn heartbeats_between_all_steps_of_replication_do_no_harm() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [6, 6, 6]);
 }
 
-/// A frame that no leader can send (a gap, a falling term, a term from the future) is refused as a whole.
+/// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped as a whole.
 #[test]
 fn malformed_entries_are_not_taken() {
     let noop = |term, index| Entry::noop(leader_of(term), Index(index));
@@ -194,8 +194,8 @@ fn malformed_entries_are_not_taken() {
     }
 }
 
-/// openraft's stale acknowledgement: an acknowledgement to an earlier leadership does not count for a later one of the
-/// same member, whose followers' logs may have been cut in between. Nor does it confirm a read.
+/// openraft's stale acknowledgement: an acknowledgement from an earlier term of the same leader must not count, because the follower's log
+/// may have been truncated since. The stale acknowledgement does not confirm a read either.
 #[test]
 fn answers_to_an_earlier_leadership_count_for_nothing() {
     let mut cluster = Cluster::led(3);
@@ -208,7 +208,7 @@ fn answers_to_an_earlier_leadership_count_for_nothing() {
         |packet: &Packet| matches!(packet.message.body, Body::Accepted { matched: Index(4), .. });
     assert!(answers.iter().any(is_accepted));
     cluster.drop_all();
-    // Node 1 loses what was not durable, and leads again, with node 2 out of reach.
+    // Node 1 loses its unsynced entries, and is elected again while node 2 is unreachable.
     cluster.restart(1);
     cluster.elect_without(1, &[2]);
     cluster.propose_many(1, 5);
@@ -221,7 +221,7 @@ fn answers_to_an_earlier_leadership_count_for_nothing() {
     assert_eq!(cluster.answer(1, 2), None);
 }
 
-/// A repeated refusal answers an earlier append.
+/// A duplicated rejection refers to an earlier append, and must not trigger another retry.
 #[test]
 fn a_refusal_that_arrives_twice_is_acted_on_once() {
     let mut cluster = Cluster::led(3);
@@ -239,7 +239,7 @@ fn a_refusal_that_arrives_twice_is_acted_on_once() {
     assert_eq!(retries[0].entries.len(), 3);
 }
 
-/// The leader ignores an answer that no correct peer gives.
+/// The leader ignores responses that no correct peer sends.
 #[test]
 fn absurd_answers_change_nothing() {
     let mut cluster = Cluster::led(3);
@@ -255,7 +255,7 @@ fn absurd_answers_change_nothing() {
     assert_eq!(cluster.commit(3), 2);
 }
 
-/// Thesis, section 6.2: a leader without answers steps down, in its own term, and refuses the waiting requests.
+/// Thesis, section 6.2: a leader without responses from a quorum steps down in its own term, and rejects the pending requests.
 #[test]
 fn a_leader_cut_off_from_the_others_steps_down_in_its_own_term() {
     let mut cluster = Cluster::led(3);

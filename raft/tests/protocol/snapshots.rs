@@ -1,4 +1,4 @@
-//! Snapshots in place of a log's beginning.
+//! Tests of sending and installing snapshots.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::election::nodes;
 use crate::logs::{give_log, leader_of};
 use crate::packets::{append, inject};
 
-/// Node 3 was down during so many writes, of which node 1 holds a snapshot only. It needs one, as node 1 has found out.
+/// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted. The leader has requested a snapshot.
 fn behind(writes: usize) -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
@@ -23,7 +23,7 @@ fn behind(writes: usize) -> Cluster {
     cluster
 }
 
-/// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index goes, and what follows it.
+/// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index is removed, with all later entries.
 #[test]
 fn a_snapshot_replaces_a_log_that_disagrees_at_its_last_entry() {
     let mut cluster = Cluster::new(3);
@@ -41,7 +41,7 @@ fn a_snapshot_replaces_a_log_that_disagrees_at_its_last_entry() {
     assert_eq!((cluster.last(3), cluster.commit(3)), (4, 3));
 }
 
-/// camunda#6092, etcd#1763: an older snapshot, or one that the log agrees with, removes no entry after it.
+/// camunda#6092, etcd#1763: an older snapshot, or a snapshot that matches the log, removes no later entries.
 #[test]
 fn a_late_snapshot_keeps_the_entries_behind_it() {
     let mut cluster = Cluster::new(3);
@@ -56,7 +56,7 @@ fn a_late_snapshot_keeps_the_entries_behind_it() {
     assert_eq!(cluster.member(3).restored, None);
 }
 
-/// hashicorp/raft#86, RATIS-1241: an entry that follows the snapshot directly finds its predecessor in the mark.
+/// hashicorp/raft#86, RATIS-1241: the consistency check for the first entry after a snapshot uses the snapshot's mark.
 #[test]
 fn a_log_with_nothing_after_its_snapshot_continues_after_a_restart() {
     let mut cluster = Cluster::led(3);
@@ -78,7 +78,7 @@ fn a_log_with_nothing_after_its_snapshot_continues_after_a_restart() {
     assert_eq!(sent[0].message.body, agrees, "what is committed agrees, compacted or not");
 }
 
-/// etcd e515a67, raft-rs#416: a snapshot in the middle of a change keeps all three sets.
+/// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing voters and the learners.
 #[test]
 fn a_snapshot_brings_its_membership_whole() {
     let joint = Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5])).expect("a few members");
@@ -88,7 +88,7 @@ fn a_snapshot_brings_its_membership_whole() {
     assert_eq!(cluster.engine(3).membership(), &joint);
 }
 
-/// etcd#10308, etcd-io/raft#110: a transfer that fails is tried again, but not at once.
+/// etcd#10308, etcd-io/raft#110: a failed snapshot transfer is retried, but not immediately.
 #[test]
 fn a_snapshot_that_could_not_be_sent_is_asked_for_again_after_a_sign_of_life() {
     let mut cluster = behind(5);
@@ -102,7 +102,7 @@ fn a_snapshot_that_could_not_be_sent_is_asked_for_again_after_a_sign_of_life() {
     assert_eq!((progress.matched, progress.needs_snapshot), (Index(6), false));
 }
 
-/// raft-rs#417: of two snapshots on their way the older comes last, and its acknowledgement too.
+/// raft-rs#417: of 2 snapshots in flight, the older snapshot and its report arrive last.
 #[test]
 fn an_older_snapshot_after_a_newer_one_changes_nothing() {
     let mut cluster = Cluster::led(3);
@@ -121,7 +121,7 @@ fn an_older_snapshot_after_a_newer_one_changes_nothing() {
     assert_eq!((cluster.commit(3), cluster.progress(1, 3).matched), (7, Index(7)));
 }
 
-/// That a snapshot has reached a peer is no acknowledgement: the peer may lose it yet.
+/// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the snapshot.
 #[test]
 fn a_snapshot_that_was_sent_counts_for_nothing_before_the_peer_says_so() {
     let mut cluster = behind(3);
@@ -132,7 +132,7 @@ fn a_snapshot_that_was_sent_counts_for_nothing_before_the_peer_says_so() {
     assert_eq!(cluster.member(1).snapshots_needed, [3, 3], "and is asked for again");
 }
 
-/// A snapshot is not durable in the log before the write is: until then nothing is acknowledged.
+/// A follower acknowledges nothing until the snapshot's mark is durable in its log.
 #[test]
 fn a_snapshot_is_acknowledged_once_its_mark_is_durable() {
     let mut cluster = Cluster::new(3);
@@ -144,7 +144,7 @@ fn a_snapshot_is_acknowledged_once_its_mark_is_durable() {
     assert_eq!(cluster.commit(3), 0, "the crash took mark and compaction together");
 }
 
-/// A new leader does not know the log of the old one. If that is unreachable, it must not start at the first entry.
+/// A new leader does not know the old leader's match index. If the old leader is unreachable, probing must not fall back to the first entry.
 #[test]
 fn who_led_before_and_was_away_for_a_moment_needs_no_snapshot() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,4 @@
-//! Leadership transfer: what Raft adds to the laws of all leaders.
+//! Raft-specific tests of leadership transfer. The tests for all leader-based engines are in `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use testkit::protocol::timing;
 use crate::Cluster;
 use crate::packets::{is_order, is_vote_request};
 
-/// etcd#11417: the successor cannot lose its vote in the middle, for the two do not overlap.
+/// etcd#11417: the target cannot be removed during a transfer, because transfers and membership changes never overlap.
 #[test]
 fn a_transfer_and_a_change_of_membership_refuse_each_other() {
     let mut cluster = Cluster::led(3);
@@ -27,7 +27,7 @@ fn a_transfer_and_a_change_of_membership_refuse_each_other() {
     assert!(cluster.is_completed(2, next), "and nothing stays blocked");
 }
 
-/// A late transfer request starts an election like any other. One of an earlier term is ignored.
+/// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is ignored.
 #[test]
 fn a_late_transfer_request_elects_and_one_of_an_earlier_term_does_not() {
     let mut cluster = Cluster::led(3);
@@ -45,7 +45,7 @@ fn a_late_transfer_request_elects_and_one_of_an_earlier_term_does_not() {
     assert_eq!(cluster.round(2), term);
 }
 
-/// A member whose disk hangs is no successor.
+/// A target with a stalled disk cannot persist its vote, so another member is elected.
 #[test]
 fn a_member_whose_disk_hangs_does_not_take_over() {
     let mut cluster = Cluster::led(3);
@@ -60,7 +60,7 @@ fn a_member_whose_disk_hangs_does_not_take_over() {
     assert_eq!(cluster.commit(leader), cluster.last(leader));
 }
 
-/// A leader gives way to a voter of higher priority, once that one has caught up; and not to one that lags.
+/// A leader transfers leadership to a higher-priority voter, but only once that voter has caught up.
 #[test]
 fn the_voter_of_the_highest_priority_comes_to_lead() {
     let mut cluster = Cluster::new(3);

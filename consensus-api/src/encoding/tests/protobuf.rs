@@ -1,4 +1,4 @@
-//! `prost` messages are commands and states, unless they do not decode again.
+//! Tests of `prost` messages as commands and snapshots.
 
 use crate::{ApplyContext, Payload, Protobuf, Snapshot, StateMachine};
 

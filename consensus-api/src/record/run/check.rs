@@ -1,12 +1,12 @@
-//! Checks consecutive entries in place, even if this version cannot read their content.
+//! Verifies the checksums of an encoded run in place, even if this version cannot interpret the entries.
 
 use super::{LONGER, NEXT_BYTES, SHORTER};
 use crate::record::{FIXED_FROM, HEADER_BYTES, RecordError};
 
-/// Checks the run in `bytes`, with `further` entries after the first, each against its own checksum. Returns their joint checksum.
+/// Verifies the checksum of each entry in the run `bytes`, which has `further` entries after the first. Returns the [`Joint`] checksum.
 ///
 /// # Errors
-/// [`RecordError::Run`] if the run does not end where `bytes` does, or [`RecordError::Checksum`] for the first damaged entry.
+/// Returns [`RecordError::Run`] if the run does not end where `bytes` does, or [`RecordError::Checksum`] for the first corrupt entry.
 pub fn check(bytes: &[u8], further: u16) -> Result<u32, RecordError> {
     let (header, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(SHORTER)?;
     let mut fixed = Fixed(std::array::from_fn(|at| header[FIXED_FROM + at]));
@@ -29,7 +29,7 @@ pub fn check(bytes: &[u8], further: u16) -> Result<u32, RecordError> {
     if rest.is_empty() { Ok(joint.get()) } else { Err(LONGER) }
 }
 
-/// CRC32C over the checksums of entries, in order.
+/// The combined checksum of a run: the CRC32C of the checksums of its entries, in order.
 #[derive(Default)]
 pub struct Joint {
     checksum: u32,
@@ -48,7 +48,7 @@ impl Default for Piece {
 }
 
 impl Joint {
-    /// Adds a checksum.
+    /// Adds the checksum of the next entry.
     #[inline]
     pub fn push(&mut self, checksum: u32) {
         self.piece.0[self.filled..self.filled + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -59,7 +59,7 @@ impl Joint {
         }
     }
 
-    /// The joint checksum so far.
+    /// Returns the joint checksum so far.
     pub fn get(&self) -> u32 {
         crc32c::crc32c_append(self.checksum, &self.piece.0[..self.filled])
     }
@@ -70,7 +70,7 @@ impl Joint {
 struct Fixed([u8; HEADER_BYTES - FIXED_FROM]);
 
 impl Fixed {
-    /// Turns the header of one entry into that of the next.
+    /// Applies the delta header `head`, which turns the header of an entry into the header of the next entry.
     fn advance(&mut self, head: &[u8; NEXT_BYTES]) {
         self.0[4..8].copy_from_slice(&u32::from(short(head, 6)).to_le_bytes());
         self.add(24, short(head, 8));
