@@ -1,13 +1,16 @@
-//! What had another name in 0.1.0.
+//! The former names of renamed items, kept so that programs written against earlier releases still compile.
 
 use crate::{
-    ApplyContext, CatchUp, Effects, Generation, Index, LogSummary, Membership, MembershipError, NodeId,
-    Refusal, TransferRequest,
+    ApplyContext, CatchUp, Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership,
+    MembershipChange, MembershipError, NodeId, Refusal, Time, TransferRequest,
 };
 
 // A type alias would break `use Room::*` and `Laws(0)`, and a re-export cannot be deprecated.
 #[doc(hidden)]
-pub use crate::{ConnectionState as Reach, DiskSpace as Room, Invariants as Laws, TransportEvent as Arrival};
+pub use crate::{
+    ConnectionState as Reach, DiskSpace as Room, Invariants as Laws, Prng as Dice, TransportEvent as Arrival,
+    UnhashedTime as Moment,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "use `EngineStatus`")]
@@ -17,28 +20,29 @@ pub type Standing = crate::EngineStatus;
 #[deprecated(note = "use `IncomingSnapshot`")]
 pub type Delivery = crate::IncomingSnapshot;
 
-/// The former name of [`ApplyContext`].
-#[deprecated(note = "it is called `ApplyContext`")]
+#[doc(hidden)]
+#[deprecated(note = "use `ApplyContext`")]
 pub type Applied = ApplyContext;
 
-/// The former name of [`LogSummary`].
-#[deprecated(note = "it is called `LogSummary`")]
+#[doc(hidden)]
+#[deprecated(note = "use `LogSummary`")]
 pub type Outline = LogSummary;
 
-/// The former name of [`TransferRequest`].
-#[deprecated(note = "it is called `TransferRequest`")]
+#[doc(hidden)]
+#[deprecated(note = "use `TransferRequest`")]
 pub type Succession = TransferRequest;
 
-/// The former name of [`CatchUp`].
-#[deprecated(note = "it is called `CatchUp`")]
+#[doc(hidden)]
+#[deprecated(note = "use `CatchUp`")]
 pub type Newcomers = CatchUp;
 
 impl TransferRequest {
-    /// The former name of [`transfer_target`](Self::transfer_target).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `transfer_target`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `IN_PROGRESS`")]
+    pub const UNDER_WAY: Refusal = Self::IN_PROGRESS;
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `transfer_target`")]
     pub fn heir(
         self,
         is_voter: impl FnOnce(NodeId) -> bool,
@@ -49,11 +53,8 @@ impl TransferRequest {
 }
 
 impl Membership {
-    /// The former name of [`with_effect_from`](Self::with_effect_from).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `with_effect_from`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `with_effect_from`")]
     pub fn succeeding(
         self,
         outgoing: impl IntoIterator<Item = NodeId>,
@@ -62,14 +63,14 @@ impl Membership {
         self.with_effect_from(outgoing, begins_at)
     }
 
-    /// The former name of [`effective_from`](Self::effective_from).
-    #[deprecated(note = "it is called `effective_from`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `effective_from`")]
     pub const fn begins_at(&self) -> Option<Index> {
         self.effective_from()
     }
 
-    /// The former name of [`with_member_info_of`](Self::with_member_info_of).
-    #[deprecated(note = "it is called `with_member_info_of`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `with_member_info_of`")]
     #[must_use]
     pub fn with_particulars_of(self, other: &Self) -> Self {
         self.with_member_info_of(other)
@@ -77,27 +78,85 @@ impl Membership {
 }
 
 impl<M> Effects<M> {
-    /// The former name of [`abort_below`](Self::abort_below).
-    #[deprecated(note = "it is called `abort_below`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `abort_below`")]
     pub fn settle(&mut self, generation: Generation) {
         self.abort_below(generation);
     }
 
-    /// The former name of [`forget_below`](Self::forget_below).
-    #[deprecated(note = "it is called `forget_below`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `forget_below`")]
     pub fn give_up(&mut self, generation: Generation) {
         self.forget_below(generation);
     }
 
-    /// The former name of [`aborted_below`](Self::aborted_below).
-    #[deprecated(note = "it is called `aborted_below`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `aborted_below`")]
     pub const fn settled(&self) -> Generation {
         self.aborted_below()
     }
 
-    /// The former name of [`forgotten_below`](Self::forgotten_below).
-    #[deprecated(note = "it is called `forgotten_below`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `forgotten_below`")]
     pub const fn given_up(&self) -> Generation {
         self.forgotten_below()
+    }
+}
+
+impl MembershipChange {
+    #[doc(hidden)]
+    #[deprecated(note = "use `IN_PROGRESS`")]
+    pub const UNDER_WAY: Refusal = Self::IN_PROGRESS;
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_in_progress`")]
+    pub const fn is_under_way(&self) -> bool {
+        self.is_in_progress()
+    }
+}
+
+impl Handover {
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_in_progress`")]
+    pub const fn is_under_way(&self) -> bool {
+        self.is_in_progress()
+    }
+}
+
+impl ElectionTimers {
+    #[doc(hidden)]
+    #[deprecated(note = "use `campaign_early`")]
+    pub fn hasten(&mut self, place: usize) {
+        self.campaign_early(place);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `campaign_early_if_first`")]
+    pub fn hasten_only_first(&mut self, now: Time, is_first: bool) {
+        self.campaign_early_if_first(now, is_first);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `record_leader_contact`")]
+    pub fn hear_leader(&mut self) {
+        self.record_leader_contact();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `record_host_heartbeat`")]
+    pub fn hear_pulse(&mut self, at: Time, nodes: (NodeId, NodeId), members: &Membership) {
+        self.record_host_heartbeat(at, nodes, members);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_reachable`")]
+    pub fn hears(&self, contact: Time) -> Option<bool> {
+        self.is_reachable(contact)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_replica_reachable`")]
+    pub fn hears_replica(&self, answered: Time, contact: Time) -> Option<bool> {
+        self.is_replica_reachable(answered, contact)
     }
 }

@@ -84,110 +84,80 @@
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod address;
-mod canonical;
-mod catch_up;
 mod compat;
-mod durable_state;
-mod election_timers;
 mod encoding;
 mod engine;
-mod entry;
+mod engine_support;
 mod error;
-mod event;
-mod form;
-mod group_storage;
-mod handover;
-mod identity;
-#[cfg(feature = "json")]
-mod json;
-mod laws;
-mod log_storage;
-mod log_summary;
+mod log;
 mod membership;
-mod membership_change;
 #[doc(hidden)]
 pub mod mutation;
 mod options;
-mod payload;
-mod position;
-mod prng;
-#[cfg(feature = "protobuf")]
-mod protobuf;
-mod queryable;
+mod primitives;
 pub mod quorum;
-mod read_queue;
 pub mod record;
-mod serde_snapshot;
-mod session;
-mod shown;
-mod simple_log;
-mod snapshot_storage;
 mod state_machine;
-mod time;
-mod tracked_log;
-mod transfer_request;
+mod storage;
 mod transport;
-mod window;
-mod wire;
-mod write;
 
-pub use address::{Address, AddressError};
-pub use catch_up::CatchUp;
+#[doc(hidden)]
 #[allow(deprecated, reason = "former names")]
-pub use compat::{Applied, Arrival, Delivery, Laws, Newcomers, Outline, Reach, Room, Standing, Succession};
-pub use durable_state::DurableState;
-pub use election_timers::ElectionTimers;
+pub use compat::{
+    Applied, Arrival, Delivery, Dice, Laws, Moment, Newcomers, Outline, Reach, Room, Standing, Succession,
+};
+#[cfg(feature = "json")]
+pub use encoding::json::Json;
+pub use encoding::payload::{Payload, PayloadError, Raw};
+#[doc(hidden)]
+pub use encoding::payload_schema::{PayloadSchema, Reads};
+#[cfg(feature = "protobuf")]
+pub use encoding::protobuf::Protobuf;
+#[doc(hidden)]
+pub use encoding::serde_snapshot::StateFormat;
+pub use encoding::serde_snapshot::{SerdeForm, SerdeSnapshot};
+pub use engine::durable_state::DurableState;
+pub use engine::event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};
+pub use engine::invariants::Invariants;
+pub use engine::wire::Wire;
 pub use engine::{
     Capabilities, Engine, EngineStatus, FlowLimits, Message, MessageError, PeerProgress, Refusal, Role,
     Setup, Timing,
 };
-pub use entry::{Commands, Entry, EntryKind, ProposalId};
+pub use engine_support::catch_up::CatchUp;
+pub use engine_support::election_timers::ElectionTimers;
+pub use engine_support::handover::Handover;
+pub use engine_support::membership_change::MembershipChange;
+pub use engine_support::prng::Prng;
+pub use engine_support::read_queue::{ReadQueue, ReadRound};
+pub use engine_support::tracked_log::TrackedLog;
+pub use engine_support::transfer_request::TransferRequest;
+pub use engine_support::window::{InFlight, Window};
 pub use error::{Error, StartError, StorageError};
-pub use event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};
-#[doc(hidden)]
-pub use form::{PayloadSchema, Reads};
-pub use group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
-pub use handover::Handover;
-pub use identity::{ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId};
-#[cfg(feature = "json")]
-pub use json::Json;
-pub use laws::Invariants;
-pub use log_storage::{DiskSpace, LogReader, LogStorage, Recovered};
-pub use log_summary::{LogSummary, Run};
+pub use log::batch::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};
+pub use log::entry::{Commands, Entry, EntryKind, ProposalId};
+pub use log::session::{SessionId, SessionOp};
+pub use log::summary::{LogSummary, Run};
 pub use membership::{Membership, MembershipError};
-pub use membership_change::MembershipChange;
 pub use options::OptionError;
 #[doc(hidden)]
 pub use options::{Amount, check_amount};
-pub use payload::{Payload, PayloadError, Raw};
-pub use position::{ApplyContext, Generation, Index};
-#[doc(hidden)]
-pub use prng::Prng as Dice;
-pub use prng::Prng;
-#[cfg(feature = "protobuf")]
-pub use protobuf::Protobuf;
-pub use queryable::Queryable;
-pub use read_queue::{ReadQueue, ReadRound};
+pub use primitives::identity::{
+    ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId,
+};
+pub use primitives::position::{ApplyContext, Generation, Index};
+pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use record::RecordError;
-#[doc(hidden)]
-pub use serde_snapshot::StateFormat;
-pub use serde_snapshot::{SerdeForm, SerdeSnapshot};
-pub use session::{SessionId, SessionOp};
-pub use simple_log::{Simple, SimpleLog, SimpleReader};
-pub use snapshot_storage::{
+pub use state_machine::queryable::Queryable;
+pub use state_machine::{Failure, Snapshot, StateMachine};
+pub use storage::group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
+pub use storage::log_storage::{DiskSpace, LogReader, LogStorage, Recovered};
+pub use storage::simple_log::{Simple, SimpleLog, SimpleReader};
+pub use storage::snapshot_storage::{
     IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
 };
-pub use state_machine::{Failure, Snapshot, StateMachine};
-#[doc(hidden)]
-pub use time::UnhashedTime as Moment;
-pub use time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
-pub use tracked_log::TrackedLog;
-pub use transfer_request::TransferRequest;
+pub use transport::address::{Address, AddressError};
 pub use transport::{
     ConnectionState, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
     Transport, TransportError, TransportEvent,
 };
-pub use window::{InFlight, Window};
-pub use wire::Wire;
-pub use write::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};

@@ -30,7 +30,7 @@ impl OptionError {
 
 impl From<OptionError> for StartError {
     fn from(OptionError { option, problem }: OptionError) -> Self {
-        Self::Options { field: option, problem: kept(problem) }
+        Self::Options { field: option, problem: intern(problem) }
     }
 }
 
@@ -47,20 +47,20 @@ impl From<OptionError> for Error {
 }
 
 /// The maximum number of distinct messages that [`intern`] leaks.
-const KEPT_MAX: usize = 1000;
+const INTERNED_MAX: usize = 1000;
 
 /// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct message is leaked only once.
-fn kept(problem: String) -> &'static str {
-    static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(problem) = kept.get(problem.as_str()) {
+fn intern(problem: String) -> &'static str {
+    static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(problem) = interned.get(problem.as_str()) {
         return problem;
     }
-    if kept.len() >= KEPT_MAX {
+    if interned.len() >= INTERNED_MAX {
         return "is outside of its range; its documentation says what it may be";
     }
     let problem: &'static str = Box::leak(problem.into_boxed_str());
-    kept.insert(problem);
+    interned.insert(problem);
     problem
 }
 

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn any_two_majorities_share_a_member() {
+    fn majorities_always_intersect() {
         for size in 1..=9_u32 {
             let members = nodes(u64::from(size));
             let holds =
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn four_members_need_three() {
+    fn majority_of_4_needs_3() {
         let members = nodes(4);
         let reached = |id: NodeId| [9, 9, 4, 1][id.0 as usize - 1];
         assert_eq!(majority_reached(&members, &mut Vec::new(), reached), Some(4));
@@ -79,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn the_empty_set_never_agrees() {
+    fn empty_set_has_no_majority() {
         assert!(!majority_holds(&[], |_| true));
         assert_eq!(majority_reached::<u64>(&[], &mut Vec::new(), |_| 7), None);
     }
 
     #[test]
-    fn flexible_sizes_that_may_not_intersect_are_refused() {
+    fn intersect_matches_exhaustive_search() {
         for members in 0..=9 {
             for first in 0..=9 {
                 for second in 0..=9 {

@@ -22,7 +22,7 @@ use crate::Message;
 use crate::raft::{Raft, State};
 
 const TOO_EARLY: &str = "this leader has yet to commit the first entry of its term; ask again in a moment";
-const HANDING_OVER: &str = "leadership is being handed over; ask again in a moment";
+const TRANSFER_IN_PROGRESS: &str = "leadership is being handed over; ask again in a moment";
 
 impl Raft {
     /// Handles [`Event::ChangeMembership`](consensus_api::Event::ChangeMembership).
@@ -48,13 +48,13 @@ impl Raft {
             return Err(Refusal::NotYet(TOO_EARLY));
         }
         if self.are_voters_changing() {
-            return Err(MembershipChange::UNDER_WAY);
+            return Err(MembershipChange::IN_PROGRESS);
         }
-        if self.change.is_under_way() || self.is_membership_open() {
+        if self.change.is_in_progress() || self.is_membership_uncommitted() {
             return Err(MembershipChange::ENDING);
         }
-        if self.handover.is_under_way() {
-            return Err(Refusal::NotYet(HANDING_OVER));
+        if self.handover.is_in_progress() {
+            return Err(Refusal::NotYet(TRANSFER_IN_PROGRESS));
         }
         Ok(())
     }
@@ -65,17 +65,18 @@ impl Raft {
     }
 
     /// Returns whether the active membership is uncommitted.
-    pub(crate) fn is_membership_open(&self) -> bool {
+    pub(crate) fn is_membership_uncommitted(&self) -> bool {
         self.membership_at.0 > self.commit
     }
 
     /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a change
     /// promotes the member, but never between the steps that change the voters.
-    pub(crate) fn on_store_met(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
+    pub(crate) fn record_store(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
-        let is_between = self.change.is_written() || self.membership.is_joint() || self.is_membership_open();
+        let is_between =
+            self.change.is_written() || self.membership.is_joint() || self.is_membership_uncommitted();
         if is_between
-            || self.handover.is_under_way()
+            || self.handover.is_in_progress()
             || self.commit < leading.start
             || self.membership.store(member).is_some()
         {
@@ -89,11 +90,11 @@ impl Raft {
     /// Takes the next step of a membership change if the previous step is committed. Called at the end of every step.
     pub(crate) fn drive_change(&mut self, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
-        let is_quiet = !self.change.is_under_way() && !self.membership.is_joint();
-        if is_quiet && self.membership.is_voter(self.node) {
+        let is_unchanging = !self.change.is_in_progress() && !self.membership.is_joint();
+        if is_unchanging && self.membership.is_voter(self.node) {
             return; // the common case
         }
-        let is_open = self.is_membership_open() || self.commit < leading.start;
+        let is_open = self.is_membership_uncommitted() || self.commit < leading.start;
         let late = self.find_late();
         if is_open {
             return;
@@ -102,11 +103,11 @@ impl Raft {
         if self.membership.is_joint() {
             self.leave_joint(effects);
         } else if let Some((proposal, next)) = self.change.next_step(late, true, current, effects)
-            && let Ok(next) = joined(&self.membership, next)
+            && let Ok(next) = next_membership(&self.membership, next)
         {
             self.append_membership(proposal, &next, effects);
         }
-        if !self.membership.is_voter(self.node) && !self.is_membership_open() {
+        if !self.membership.is_voter(self.node) && !self.is_membership_uncommitted() {
             let target = self.transfer_target();
             if self.handover.retire(target, self.timers.now, &self.timers.timing) {
                 self.step_down(effects);
@@ -136,7 +137,7 @@ impl Raft {
 }
 
 /// Returns the membership to append for a change from `old` to `new`: the joint membership if the voters differ, otherwise `new`.
-fn joined(old: &Membership, new: Membership) -> Result<Membership, MembershipError> {
+fn next_membership(old: &Membership, new: Membership) -> Result<Membership, MembershipError> {
     let mut is_joint = old.voters() != new.voters();
     is_joint &= !mutated("raft/change-without-joint");
     if !is_joint {

@@ -5,7 +5,7 @@ use consensus_api::{
     After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, UnhashedTime, WriteSeq,
 };
 
-use crate::log::Terms as _;
+use crate::log::RaftLog as _;
 use crate::progress::Peer;
 use crate::raft::{Leadership, Raft, State};
 use crate::{Body, Message, Term};
@@ -50,15 +50,15 @@ impl Raft {
     }
 
     /// Schedules an early election if this voter has no leader, staggered by its position among the voters.
-    pub(crate) fn hasten_by_place(&mut self) {
-        let place = self.membership.voters().iter().position(|voter| *voter == self.node);
+    pub(crate) fn schedule_early_election(&mut self) {
+        let position = self.membership.voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
             State::Follower { following } => !following,
             State::PreCandidate(tally) => tally.needs_all,
             _ => false,
         };
-        if let Some(place) = place.filter(|_| waits) {
-            self.timers.hasten(place);
+        if let Some(position) = position.filter(|_| waits) {
+            self.timers.campaign_early(position);
         }
     }
 
@@ -199,8 +199,8 @@ impl Raft {
             self.learn_term(term, effects);
             return;
         }
-        let asked = if pre { self.term.next() } else { Some(self.term) };
-        if !granted || Some(term) != asked {
+        let requested_term = if pre { self.term.next() } else { Some(self.term) };
+        if !granted || Some(term) != requested_term {
             return;
         }
         match &mut self.state {
@@ -236,7 +236,7 @@ impl Raft {
             return;
         }
         if matches!(self.state, State::Candidate(_)) {
-            self.lead(effects);
+            self.become_leader(effects);
         } else if let Some(term) = self.term.next() {
             self.campaign(term, Candidacy::Open, effects);
         }
@@ -244,7 +244,7 @@ impl Raft {
 
     /// Becomes leader and appends a no-op entry. Until that entry is committed, the leader commits no older entry by counting replicas, and
     /// serves no read (thesis, sections 3.6.2 and 6.4).
-    fn lead(&mut self, effects: &mut Effects<Message>) {
+    fn become_leader(&mut self, effects: &mut Effects<Message>) {
         let (now, start) = (self.timers.now, self.log.last().next());
         self.leader = Some(self.node);
         self.timers.leads_since = now;
@@ -259,7 +259,7 @@ impl Raft {
         if let State::Leader(leading) = &mut self.state {
             let others = self.membership.members().filter(|member| *member != self.node);
             leading.peers.reserve_exact(self.membership.members().count().saturating_sub(1));
-            leading.peers.extend(others.map(|id| Peer::new((id, self.membership.store(id)), start, now)));
+            leading.peers.extend(others.map(|id| Peer::new(id, self.membership.store(id), start, now)));
             leading.peers.sort_unstable_by_key(|peer| peer.id);
         }
         self.on_heartbeat_due(effects);
@@ -287,7 +287,7 @@ impl Raft {
     }
 
     /// Checks the term of a message from a leader, and follows that leader. Returns `false` if the caller must ignore the message.
-    pub(crate) fn hear_leader(&mut self, from: NodeId, term: Term, effects: &mut Effects<Message>) -> bool {
+    pub(crate) fn accept_leader(&mut self, from: NodeId, term: Term, effects: &mut Effects<Message>) -> bool {
         if term < self.term {
             // The response informs the stale leader of the later term, even if only this member has reached that term.
             let priority = self.options.priority;
@@ -311,7 +311,7 @@ impl Raft {
         if !matches!(self.state, State::Follower { following: true }) {
             self.state = State::Follower { following: true };
         }
-        self.timers.hear_leader();
+        self.timers.record_leader_contact();
         true
     }
 }

@@ -3,16 +3,18 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound};
 
-use crate::log::Terms as _;
+use crate::log::RaftLog as _;
 use crate::raft::Raft;
 use crate::{Body, Message};
 
 impl Raft {
     /// Handles `AppendEntries` from the leader of the current term. Without entries, the message probes whether the logs match at `prev`.
+    #[allow(clippy::too_many_arguments, reason = "the fields of the message")]
     pub(crate) fn on_append(
         &mut self,
         from: NodeId,
-        (prev, prev_generation): (Index, Generation),
+        prev: Index,
+        prev_generation: Generation,
         commit: Index,
         round: ReadRound,
         entries: &mut [Entry],
@@ -23,7 +25,7 @@ impl Raft {
         }
         let here = self.log.generation_at(prev);
         if prev <= self.commit && here.is_some_and(|here| here != prev_generation) {
-            self.contradicted(prev, effects);
+            self.fail_on_committed_conflict(prev, effects);
             return;
         }
         // Up to the commit index, this log matches every leader's log (leader completeness), even where it is compacted.
@@ -33,7 +35,7 @@ impl Raft {
             self.send(from, Body::Rejected { prev, hint, hint_term, round }, effects);
             return;
         }
-        if !self.take_entries(entries, effects) {
+        if !self.append_new_entries(entries, effects) {
             return;
         }
         // Acknowledge only the entries that this message covers, never later entries that happen to be in the local log.
@@ -55,7 +57,7 @@ impl Raft {
     }
 
     /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if the leader contradicts a committed entry.
-    fn take_entries(&mut self, entries: &mut [Entry], effects: &mut Effects<Message>) -> bool {
+    fn append_new_entries(&mut self, entries: &mut [Entry], effects: &mut Effects<Message>) -> bool {
         let now = self.timers.now;
         let known = |entry: &&Entry| {
             let mut agrees = self.log.agrees_at(entry.index, entry.generation);
@@ -67,7 +69,7 @@ impl Raft {
         let new = &mut entries[known..];
         let Some(first) = new.first() else { return true };
         if first.index <= self.commit {
-            self.contradicted(first.index, effects);
+            self.fail_on_committed_conflict(first.index, effects);
             return false;
         }
         // Truncate only on a conflict, so that a delayed message cannot remove the entries of newer messages.
@@ -110,7 +112,7 @@ impl Raft {
         follow && generation.round <= self.term.0
     }
 
-    fn contradicted(&self, index: Index, effects: &mut Effects<Message>) {
+    fn fail_on_committed_conflict(&self, index: Index, effects: &mut Effects<Message>) {
         let leader = self.leader.unwrap_or_default();
         effects.fatal = Some(format!(
             "the leader, node {leader}, has another entry {index} than the one committed here: a member's disk was \

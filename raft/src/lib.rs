@@ -106,24 +106,28 @@
 pub mod incidents {}
 
 mod change;
+mod compat;
+mod config;
 mod election;
-mod following;
+mod follower;
 mod hard_state;
 mod invariants;
 mod log;
 mod membership;
 mod messages;
-mod options;
 mod progress;
+mod quiescence;
 mod raft;
 mod reads;
 mod recovery;
 mod replication;
-mod rest;
 mod snapshot;
 mod transfer;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "former names")]
+pub use compat::Options;
+pub use config::RaftConfig;
 pub use election::Candidacy;
 pub use messages::{Body, Message, Term};
-pub use options::{Options, RaftConfig};
 pub use raft::Raft;

@@ -5,7 +5,7 @@ use consensus_api::{Effects, Entry, Generation, Index, Op, Run, Time, TrackedLog
 use crate::{Message, Term};
 
 /// Operations on a Raft log, which has no holes and whose terms never decrease.
-pub(crate) trait Terms {
+pub(crate) trait RaftLog {
     fn last_term(&self) -> Term;
 
     /// Returns whether the entry at `index` has `generation`. If so, the log matches every other such log up to `index` (log matching; thesis,
@@ -20,7 +20,7 @@ pub(crate) trait Terms {
     fn append(&mut self, now: Time, entry: Entry, effects: &mut Effects<Message>);
 }
 
-impl Terms for TrackedLog {
+impl RaftLog for TrackedLog {
     fn last_term(&self) -> Term {
         Term(self.last_generation().round)
     }

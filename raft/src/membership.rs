@@ -7,13 +7,13 @@ use consensus_api::{
 };
 
 use crate::Message;
-use crate::log::Terms as _;
+use crate::log::RaftLog as _;
 use crate::progress::Peer;
 use crate::raft::{Raft, State};
 
 /// Returns the active membership: the newest membership in the log, committed or not, else the snapshot's membership, else
 /// `initial_members`. Truncating an uncommitted membership entry therefore rolls the membership back.
-pub(crate) fn in_force(log: &TrackedLog, initial_members: &Membership) -> Result<Membership, String> {
+pub(crate) fn active(log: &TrackedLog, initial_members: &Membership) -> Result<Membership, String> {
     log.membership_as_of(log.last(), initial_members)
 }
 
@@ -38,7 +38,7 @@ impl Raft {
     /// section 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         self.membership.is_voter(self.node)
-            || self.is_membership_open()
+            || self.is_membership_uncommitted()
                 && self
                     .log
                     .membership_as_of(self.membership_at.0.prev(), &self.initial_members)
@@ -59,7 +59,7 @@ impl Raft {
         if at == self.membership_at {
             return;
         }
-        match in_force(&self.log, &self.initial_members) {
+        match active(&self.log, &self.initial_members) {
             Ok(membership) => self.membership = membership,
             Err(problem) => effects.fatal = Some(problem),
         }
@@ -67,7 +67,7 @@ impl Raft {
         self.refresh_peers();
         // A smaller quorum may already have the entries and confirmations that the old quorum lacked (raft-rs#363).
         self.advance_leader_commit(effects);
-        self.answer_reads(effects);
+        self.complete_reads(effects);
     }
 
     /// Appends a membership to this leader's log, which makes the membership active.
@@ -90,32 +90,32 @@ impl Raft {
         let peers = &mut leading.peers;
         for id in membership.members().filter(|member| member != node) {
             let store = membership.store(id);
-            let anew = Peer::new((id, store), log.last(), timers.now);
+            let fresh = Peer::new(id, store, log.last(), timers.now);
             match peers.binary_search_by_key(&id, |peer| peer.id) {
                 Ok(at) => {
-                    let mut is_replaced = peers[at].has_another_disk(store);
+                    let mut is_replaced = peers[at].has_other_store(store);
                     is_replaced &= !mutated("raft/peer-outlives-its-disk");
                     // A member that was added again may also have a different store, so its old progress is invalid.
-                    if is_replaced || peers[at].leaving.is_some() {
-                        peers[at] = anew;
+                    if is_replaced || peers[at].removed_at.is_some() {
+                        peers[at] = fresh;
                     }
                     peers[at].store = store;
                 }
-                Err(at) => peers.insert(at, anew),
+                Err(at) => peers.insert(at, fresh),
             }
         }
         for peer in peers.iter_mut().filter(|peer| !membership.contains(peer.id)) {
-            peer.leaving = peer.leaving.or(Some(UnhashedTime(timers.now)));
+            peer.removed_at = peer.removed_at.or(Some(UnhashedTime(timers.now)));
         }
     }
 
     /// Drops the removed peers that have learned of their removal, or were removed at least the maximum election timeout ago.
-    pub(crate) fn forget_leaving_peers(&mut self) {
+    pub(crate) fn drop_removed_peers(&mut self) {
         let Self { membership_at, timers, state: State::Leader(leading), .. } = self else { return };
-        let patience = timers.timing.election_timeout_max;
+        let timeout = timers.timing.election_timeout_max;
         let knows = |peer: &Peer| peer.matched >= membership_at.0 && peer.commit_sent >= membership_at.0;
-        let late = |since: UnhashedTime| timers.now.since(since.0) >= patience;
-        leading.peers.retain(|peer| peer.leaving.is_none_or(|since| !knows(peer) && !late(since)));
+        let late = |since: UnhashedTime| timers.now.since(since.0) >= timeout;
+        leading.peers.retain(|peer| peer.removed_at.is_none_or(|since| !knows(peer) && !late(since)));
     }
 
     /// Returns the best target for a leadership transfer among the voters that responded recently, by priority and then by match index.

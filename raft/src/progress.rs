@@ -22,9 +22,9 @@ pub(crate) struct Peer {
     pub(crate) matched: Index,
     /// The index of the next entry to send.
     pub(crate) next: Index,
-    pub(crate) flow: Flow,
+    pub(crate) state: ProgressState,
     /// Whether the engine has asked the node to send entries, and still awaits `Event::Sent` or `Event::Loaded`. Prevents a second request.
-    pub(crate) filling: bool,
+    pub(crate) is_send_pending: bool,
     /// Whether an acknowledgement was outstanding at the last heartbeat and has not arrived since.
     pub(crate) stalled: bool,
     /// The commit index last sent.
@@ -32,77 +32,77 @@ pub(crate) struct Peer {
     /// The newest read round that the peer has echoed.
     pub(crate) round: ReadRound,
     /// The newest read round that was sent to the peer.
-    pub(crate) asked: ReadRound,
+    pub(crate) round_sent: ReadRound,
     /// The time of the peer's last message or host heartbeat.
     pub(crate) contact: UnhashedTime,
     /// The time of the peer's last message.
-    pub(crate) answered: UnhashedTime,
+    pub(crate) last_response: UnhashedTime,
     /// The leadership priority that the peer reported.
     pub(crate) priority: u8,
     /// The time at which the peer was removed from the membership. The peer receives messages until it learns of its removal.
-    pub(crate) leaving: Option<UnhashedTime>,
+    pub(crate) removed_at: Option<UnhashedTime>,
 }
 
 /// The replication mode of a peer.
 #[derive(Clone, Hash, Debug)]
-pub(crate) enum Flow {
+pub(crate) enum ProgressState {
     /// The match index is unknown. The leader sends 1 append at a time until the peer accepts an append.
     Probe {
         /// Whether a probe is in flight.
         waiting: bool,
     },
     /// The leader pipelines appends, as far as the window allows.
-    Stream(Window),
+    Replicate(Window),
     /// The peer lacks compacted entries, and waits for a snapshot.
     Snapshot,
 }
 
 impl Peer {
     /// Creates the progress of a peer whose log is unknown. Probing starts at `next`.
-    pub(crate) fn new((id, store): (NodeId, Option<StoreId>), next: Index, now: Time) -> Self {
+    pub(crate) fn new(id: NodeId, store: Option<StoreId>, next: Index, now: Time) -> Self {
         Self {
             id,
             store,
             matched: Index::ZERO,
             next,
-            flow: Flow::Probe { waiting: false },
-            filling: false,
+            state: ProgressState::Probe { waiting: false },
+            is_send_pending: false,
             stalled: false,
             commit_sent: Index::ZERO,
             round: ReadRound::default(),
-            asked: ReadRound::default(),
+            round_sent: ReadRound::default(),
             contact: UnhashedTime(now),
-            answered: UnhashedTime(now),
+            last_response: UnhashedTime(now),
             priority: 0,
-            leaving: None,
+            removed_at: None,
         }
     }
 
     /// Returns whether this progress refers to a known store other than `store`.
-    pub(crate) fn has_another_disk(&self, store: Option<StoreId>) -> bool {
+    pub(crate) fn has_other_store(&self, store: Option<StoreId>) -> bool {
         self.store.is_some() && self.store != store
     }
 
     /// Returns whether the leader, whose log ends at `last`, may now send entries or a probe.
     pub(crate) fn may_send(&self, last: Index, limits: &FlowLimits) -> bool {
-        !self.filling
-            && match &self.flow {
-                Flow::Probe { waiting } => !waiting,
-                Flow::Stream(window) => self.next <= last && !window.is_full(limits),
-                Flow::Snapshot => false,
+        !self.is_send_pending
+            && match &self.state {
+                ProgressState::Probe { waiting } => !waiting,
+                ProgressState::Replicate(window) => self.next <= last && !window.is_full(limits),
+                ProgressState::Snapshot => false,
             }
     }
 
     /// Records that the entries up to `last` were sent.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
-        match &mut self.flow {
+        match &mut self.state {
             // `next` advances only when the probe is accepted, so that the entries of a rejected probe are sent again.
-            Flow::Probe { waiting } => *waiting = true,
-            Flow::Stream(window) => {
+            ProgressState::Probe { waiting } => *waiting = true,
+            ProgressState::Replicate(window) => {
                 window.push(self.next, last, bytes);
                 self.next = last.next();
             }
-            Flow::Snapshot => {}
+            ProgressState::Snapshot => {}
         }
     }
 
@@ -113,39 +113,39 @@ impl Peer {
             self.stalled = false;
         }
         self.next = self.next.max(self.matched.next());
-        match &mut self.flow {
-            Flow::Probe { .. } => self.stream(),
-            Flow::Stream(window) => window.free_upto(matched),
+        match &mut self.state {
+            ProgressState::Probe { .. } => self.become_replicate(),
+            ProgressState::Replicate(window) => window.free_upto(matched),
             // The peer caught up in another way, for example from a snapshot that was reported as failed but arrived.
-            Flow::Snapshot if self.matched >= compacted => self.stream(),
-            Flow::Snapshot => {}
+            ProgressState::Snapshot if self.matched >= compacted => self.become_replicate(),
+            ProgressState::Snapshot => {}
         }
     }
 
     /// Switches to probing at `next`. Frames in flight count as lost.
     pub(crate) fn probe(&mut self, next: Index, waiting: bool) {
         self.next = next.max(self.matched.next());
-        self.flow = Flow::Probe { waiting };
+        self.state = ProgressState::Probe { waiting };
         self.stalled = false;
     }
 
-    fn stream(&mut self) {
+    fn become_replicate(&mut self) {
         self.next = self.matched.next();
-        self.flow = Flow::Stream(Window::default());
+        self.state = ProgressState::Replicate(Window::default());
     }
 
     /// Returns whether an append is in flight.
-    pub(crate) fn expects_answer(&self) -> bool {
-        match &self.flow {
-            Flow::Probe { waiting } => *waiting,
-            Flow::Stream(window) => !window.is_empty(),
-            Flow::Snapshot => false,
+    pub(crate) fn has_append_in_flight(&self) -> bool {
+        match &self.state {
+            ProgressState::Probe { waiting } => *waiting,
+            ProgressState::Replicate(window) => !window.is_empty(),
+            ProgressState::Snapshot => false,
         }
     }
 
     /// Returns the window of frames in flight, or `None` unless the state is `Replicate`.
     pub(crate) fn window(&self) -> Option<&Window> {
-        if let Flow::Stream(window) = &self.flow { Some(window) } else { None }
+        if let ProgressState::Replicate(window) = &self.state { Some(window) } else { None }
     }
 
     /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress) reports.
@@ -155,7 +155,7 @@ impl Peer {
             matched: self.matched,
             next: self.next,
             inflight_bytes: self.window().map_or(0, Window::bytes),
-            needs_snapshot: matches!(self.flow, Flow::Snapshot),
+            needs_snapshot: matches!(self.state, ProgressState::Snapshot),
         }
     }
 }

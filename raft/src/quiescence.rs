@@ -21,13 +21,13 @@ impl Raft {
             State::Leader(leading) => {
                 // An unresponsive member does not prevent quiescence.
                 let needs_nothing = |peer: &Peer| {
-                    peer.leaving.is_none()
+                    peer.removed_at.is_none()
                         && (peer.matched == last || self.timers.is_long_ago(peer.contact.0))
                 };
                 is_settled
                     && leading.reads.is_empty()
-                    && !self.change.is_under_way()
-                    && !self.handover.is_under_way()
+                    && !self.change.is_in_progress()
+                    && !self.handover.is_in_progress()
                     && leading.peers.iter().all(needs_nothing)
             }
             State::PreCandidate(_) | State::Candidate(_) => false,
@@ -40,11 +40,11 @@ impl Raft {
         Some(heartbeat_message(self.term, &self.log, self.commit, peer, leading.reads.newest()))
     }
 
-    pub(crate) fn on_pulse(&mut self, member: NodeId, at: Time) {
+    pub(crate) fn on_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.timers.now = self.timers.now.max(at);
         match &mut self.state {
             State::Follower { following: true } if self.leader == Some(member) => {
-                self.timers.hear_pulse(at, (self.node, member), &self.membership);
+                self.timers.record_host_heartbeat(at, (self.node, member), &self.membership);
             }
             State::Leader(leading) => {
                 if mutated("raft/lease-from-a-pulse") {

@@ -9,11 +9,11 @@ use consensus_api::{
     PeerProgress, ReadQueue, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
+use crate::config::RaftConfig;
 use crate::election::Tally;
 use crate::hard_state::HardState;
-use crate::options::Options;
 use crate::progress::Peer;
-use crate::replication::news_for;
+use crate::replication::unsent_commit;
 use crate::{Body, Message, Term, invariants, recovery};
 
 /// The Raft consensus engine. The [crate documentation](crate) describes the protocol.
@@ -22,7 +22,7 @@ pub struct Raft {
     pub(crate) node: NodeId,
     pub(crate) initial_members: Membership,
     pub(crate) limits: FlowLimits,
-    pub(crate) options: Options,
+    pub(crate) options: RaftConfig,
 
     pub(crate) term: Term,
     /// The candidate that this member voted for in this term.
@@ -38,7 +38,7 @@ pub struct Raft {
     pub(crate) commit: Index,
     pub(crate) applied: Index,
     /// The generation last passed to `Effects::abort_below`.
-    pub(crate) settled: Generation,
+    pub(crate) aborted_below: Generation,
 
     pub(crate) state: State,
     /// The membership change that this leader is executing.
@@ -82,10 +82,10 @@ impl Engine for Raft {
     const CAPABILITIES: Capabilities =
         Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
     type Message = Message;
-    type Options = Options;
+    type Options = RaftConfig;
 
-    fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Self, StartError> {
-        recovery::recover(setup, outline)
+    fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<Self, StartError> {
+        recovery::recover(setup, summary)
     }
 
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
@@ -101,7 +101,7 @@ impl Engine for Raft {
             Event::TransferLeadership { proposal, to } => {
                 self.on_transfer_leadership(proposal, to, effects);
             }
-            Event::StoreMet { member, store } => self.on_store_met(member, store, effects),
+            Event::StoreMet { member, store } => self.record_store(member, store, effects),
             Event::Durable(seq) => {
                 self.log.made_durable(seq);
                 let led = matches!(self.state, State::Leader(_));
@@ -133,7 +133,7 @@ impl Engine for Raft {
         }
         self.drive_change(effects);
         self.drive_transfer(effects);
-        self.send_what_is_due(effects);
+        self.send_pending(effects);
         self.log.write_watermark(self.commit, effects);
     }
 
@@ -155,7 +155,7 @@ impl Engine for Raft {
 
     fn has_news(&self) -> bool {
         let Self { log, commit, state: State::Leader(leading), .. } = self else { return false };
-        leading.peers.iter().any(|peer| news_for(log, *commit, peer).is_some())
+        leading.peers.iter().any(|peer| unsent_commit(log, *commit, peer).is_some())
     }
 
     fn standing(&self) -> EngineStatus {
@@ -188,7 +188,7 @@ impl Engine for Raft {
 
     fn progress(&self, out: &mut Vec<PeerProgress>) {
         if let State::Leader(leading) = &self.state {
-            let members = leading.peers.iter().filter(|peer| peer.leaving.is_none());
+            let members = leading.peers.iter().filter(|peer| peer.removed_at.is_none());
             out.extend(members.map(Peer::report));
         }
     }
@@ -199,7 +199,7 @@ impl Engine for Raft {
             return Some(true);
         }
         let peer = leading.peer(member)?;
-        self.timers.hears_replica(peer.answered.0, peer.contact.0)
+        self.timers.is_replica_reachable(peer.last_response.0, peer.contact.0)
     }
 
     fn may_rest(&self) -> bool {
@@ -211,12 +211,12 @@ impl Engine for Raft {
     }
 
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
-        self.on_pulse(member, at);
+        self.on_host_heartbeat(member, at);
     }
 
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let waits = matches!(self.state, State::Follower { following: false });
-        self.timers.hasten_only_first(now, is_first && waits);
+        self.timers.campaign_early_if_first(now, is_first && waits);
     }
 
     fn check(&self) -> u64 {
@@ -250,39 +250,39 @@ impl Raft {
             }
             Body::Vote { pre, granted } => self.on_vote(from, term, pre, granted, effects),
             Body::Append { prev, prev_generation, commit, round } => {
-                if self.hear_leader(from, term, effects) {
-                    self.on_append(from, (prev, prev_generation), commit, round, entries, effects);
+                if self.accept_leader(from, term, effects) {
+                    self.on_append(from, prev, prev_generation, commit, round, entries, effects);
                 }
             }
             Body::Heartbeat { commit, commit_generation, round } => {
-                if self.hear_leader(from, term, effects) {
+                if self.accept_leader(from, term, effects) {
                     self.learn_commit(commit, commit_generation, effects);
                     self.send(from, Body::Heard { round, priority: self.options.priority }, effects);
                 }
             }
             Body::Commit { commit, commit_generation } => {
-                if self.hear_leader(from, term, effects) {
+                if self.accept_leader(from, term, effects) {
                     self.learn_commit(commit, commit_generation, effects);
                 }
             }
             Body::TimeoutNow => {
-                if self.hear_leader(from, term, effects) {
+                if self.accept_leader(from, term, effects) {
                     self.on_timeout_now(effects);
                 }
             }
             Body::Accepted { matched, round } => {
-                if self.hear_peer(from, term, round, effects) {
+                if self.accept_response(from, term, round, effects) {
                     self.on_accepted(from, matched, effects);
                 }
             }
             Body::Rejected { prev, hint, hint_term, round } => {
-                if self.hear_peer(from, term, round, effects) {
+                if self.accept_response(from, term, round, effects) {
                     self.on_rejected(from, prev, hint, hint_term);
                 }
             }
             Body::Heard { round, priority } => {
-                if self.hear_peer(from, term, round, effects) {
-                    self.on_heard(from, priority, effects);
+                if self.accept_response(from, term, round, effects) {
+                    self.on_heartbeat_response(from, priority, effects);
                 }
             }
         }
@@ -342,9 +342,9 @@ impl Raft {
         effects.commit(index);
         // Generations never decrease along the log, so no entry of a lower generation can be committed after this entry.
         if let Some(generation) = self.log.generation_at(index)
-            && generation > self.settled
+            && generation > self.aborted_below
         {
-            self.settled = generation;
+            self.aborted_below = generation;
             effects.abort_below(generation);
         }
     }
@@ -355,7 +355,7 @@ impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { node, initial_members, limits: _, options: _, term, vote, leader, log, .. } = self;
         (node, initial_members, term, vote, leader, log).hash(state);
-        (self.commit, self.applied, self.settled).hash(state);
+        (self.commit, self.applied, self.aborted_below).hash(state);
         (&self.state, &self.change, &self.handover).hash(state);
     }
 }

@@ -19,7 +19,7 @@ impl Raft {
             start = Index::ZERO;
         }
         leading.reads.push(id, self.commit.max(start));
-        self.answer_reads(effects);
+        self.complete_reads(effects);
     }
 
     /// Serves a read from the lease if the lease is valid, and otherwise falls back to [`on_read`](Self::on_read).
@@ -39,9 +39,9 @@ impl Raft {
         let Self { node, timers, options, membership, commit, handover, state, scratch, .. } = self;
         let State::Leader(leading) = state else { return false };
         let Some(lease) = timers.timing.lease(options.lease_drift_ppm_max) else { return false };
-        let mut handed_over = handover.began().is_some();
-        handed_over &= !mutated("raft/lease-after-handing-over");
-        if *commit < leading.start || handed_over {
+        let mut began_transfer = handover.began().is_some();
+        began_transfer &= !mutated("raft/lease-after-handing-over");
+        if *commit < leading.start || began_transfer {
             return false;
         }
         if mutated("raft/lease-from-the-answer") {
@@ -52,7 +52,7 @@ impl Raft {
     }
 
     /// Responds to the reads for which a quorum has confirmed this leader.
-    pub(crate) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
+    pub(crate) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
         let Self { node, membership, commit, state: State::Leader(leading), scratch, .. } = self else {
             return;
         };

@@ -5,8 +5,8 @@ use consensus_api::{
     ElectionTimers, Handover, LogSummary, MembershipChange, NodeId, Setup, StartError, TrackedLog,
 };
 
+use crate::config::RaftConfig;
 use crate::hard_state::HardState;
-use crate::options::Options;
 use crate::raft::{Raft, State};
 use crate::{Term, membership};
 
@@ -14,17 +14,17 @@ use crate::{Term, membership};
 ///
 /// The commit index starts at a safe lower bound: the snapshot, or the watermark, which is written only for entries that are already in the
 /// log. The next leader supplies the actual commit index.
-pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raft, StartError> {
+pub(crate) fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<Raft, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     options.check()?;
     flow.check()?;
-    let hard_state = check_outline(node, outline)?;
-    let snapshot = outline.snapshot_index();
-    let commit = outline.watermark.min(outline.last()).max(snapshot).max(outline.compacted);
-    let log = TrackedLog::recover(outline.clone(), commit);
-    let membership = membership::in_force(&log, &initial_members).map_err(|problem| refuse(node, problem))?;
-    let settled = log.generation_at(commit).unwrap_or_default();
+    let hard_state = check_log(node, summary)?;
+    let snapshot = summary.snapshot_index();
+    let commit = summary.watermark.min(summary.last()).max(snapshot).max(summary.compacted);
+    let log = TrackedLog::recover(summary.clone(), commit);
+    let membership = membership::active(&log, &initial_members).map_err(|problem| refuse(node, problem))?;
+    let aborted_below = log.generation_at(commit).unwrap_or_default();
     let mut raft = Raft {
         node,
         limits: flow,
@@ -36,7 +36,7 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
         membership,
         commit,
         applied: snapshot,
-        settled,
+        aborted_below,
         state: State::Follower { following: false },
         change: MembershipChange::default(),
         handover: Handover::default(),
@@ -48,25 +48,25 @@ pub(crate) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Raf
     let mut has_leases = raft.options.lease_drift_ppm_max.is_some();
     has_leases &= !mutated("raft/lease-forgotten-in-a-crash");
     raft.timers.resume(has_leases, raft.is_only_voter());
-    raft.hasten_by_place();
+    raft.schedule_early_election();
     Ok(raft)
 }
 
 /// Returns the hard state. Rejects a log that Raft cannot have written: with holes, decreasing terms, or terms beyond the current term.
-fn check_outline(node: NodeId, outline: &LogSummary) -> Result<HardState, StartError> {
-    let hard_state = match &outline.hard_state {
+fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError> {
+    let hard_state = match &summary.hard_state {
         None => HardState::default(),
         Some(bytes) => HardState::decode(bytes)
             .ok_or_else(|| refuse(node, "its term and vote cannot be read".to_owned()))?,
     };
-    let mut next = outline.compacted.next();
-    let mut generation = outline.compacted_generation;
-    for run in outline.runs() {
+    let mut next = summary.compacted.next();
+    let mut generation = summary.compacted_generation;
+    for run in summary.runs() {
         if run.first != next {
             return Err(refuse(node, format!("entry {next} is missing, and Raft's log has no holes")));
         }
         // Adjacent runs have different generations, so only the first run may continue the generation of the compacted prefix.
-        let continues = run.generation == generation && run.first == outline.compacted.next();
+        let continues = run.generation == generation && run.first == summary.compacted.next();
         if run.generation.round <= generation.round && !continues {
             return Err(refuse(node, format!("the term falls at entry {next}")));
         }
@@ -76,11 +76,11 @@ fn check_outline(node: NodeId, outline: &LogSummary) -> Result<HardState, StartE
     if Term(generation.round) > hard_state.term {
         return Err(refuse(node, format!("its last entry is of a later term than {:?}", hard_state.term)));
     }
-    let snapshot = outline.snapshot_index();
+    let snapshot = summary.snapshot_index();
     if snapshot >= next {
         return Err(refuse(node, format!("the log ends before its snapshot, which covers entry {snapshot}")));
     }
-    if outline.compacted > snapshot {
+    if summary.compacted > snapshot {
         return Err(refuse(node, format!("entries after the snapshot at {snapshot} are compacted")));
     }
     Ok(hard_state)

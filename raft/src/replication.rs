@@ -7,8 +7,8 @@ use consensus_api::{
     Sent, Time, TrackedLog, UnhashedTime,
 };
 
-use crate::log::Terms as _;
-use crate::progress::{Flow, Peer};
+use crate::log::RaftLog as _;
+use crate::progress::{Peer, ProgressState};
 use crate::raft::{Leadership, Raft, State};
 use crate::{Body, Message, Term};
 
@@ -39,7 +39,7 @@ impl Raft {
     pub(crate) fn on_propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         // Reject proposals during a leadership transfer, or the target might never catch up (thesis, section 3.10).
-        let takes = matches!(self.state, State::Leader(_)) && !self.handover.is_under_way();
+        let takes = matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
         let outcome = if !takes {
             Outcome::Refused(Refusal::NotLeader)
         } else if entry.kind == EntryKind::Membership {
@@ -55,7 +55,7 @@ impl Raft {
 
     /// Sends each peer the entries that its window allows, and a read round if needed. Called at the end of every step. While a window is
     /// full, entries accumulate for the next frame.
-    pub(crate) fn send_what_is_due(&mut self, effects: &mut Effects<Message>) {
+    pub(crate) fn send_pending(&mut self, effects: &mut Effects<Message>) {
         self.send_entries(effects);
         self.send_read_round(effects);
     }
@@ -72,10 +72,11 @@ impl Raft {
         let newest = leading.reads.newest();
         let Leadership { peers, reads, .. } = leading;
         let peer = |id| peers.iter().find(|peer| peer.id == id);
-        let asked =
-            |member| if member == *node { newest.0 } else { peer(member).map_or(0, |peer| peer.asked.0) };
-        let asked = membership.quorum_reached(scratch, asked).map(ReadRound).unwrap_or_default();
-        reads.was_asked(asked);
+        let round_sent = |member| {
+            if member == *node { newest.0 } else { peer(member).map_or(0, |peer| peer.round_sent.0) }
+        };
+        let round_sent = membership.quorum_reached(scratch, round_sent).map(ReadRound).unwrap_or_default();
+        reads.was_asked(round_sent);
         let busy = |peer: &Peer| {
             let acknowledges = !peer.stalled && !timers.is_long_ago(peer.contact.0);
             acknowledges && peer.window().is_some_and(|window| !window.is_empty())
@@ -95,19 +96,19 @@ impl Raft {
                 continue;
             }
             let Some(message) = append_message(*term, log, *commit, peer, round) else {
-                peer.flow = Flow::Snapshot;
+                peer.state = ProgressState::Snapshot;
                 effects.snapshots_needed.push(peer.id);
                 continue;
             };
-            peer.asked = round;
+            peer.round_sent = round;
             if peer.next <= log.last() {
                 let bytes_max = limits.frame_bytes_max;
                 let range = EntryRange { first: peer.next, last: log.last(), bytes_max };
                 effects.send_entries(peer.id, message, range);
-                peer.filling = true;
+                peer.is_send_pending = true;
             } else {
                 effects.send(peer.id, After::Now, message);
-                peer.flow = Flow::Probe { waiting: true };
+                peer.state = ProgressState::Probe { waiting: true };
             }
             peer.commit_sent = *commit;
         }
@@ -117,7 +118,7 @@ impl Raft {
     pub(crate) fn send_commit(&mut self, effects: &mut Effects<Message>) {
         let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
         for peer in &mut leading.peers {
-            if let Some((commit, commit_generation)) = news_for(log, *commit, peer) {
+            if let Some((commit, commit_generation)) = unsent_commit(log, *commit, peer) {
                 peer.commit_sent = commit;
                 let body = Body::Commit { commit, commit_generation };
                 effects.send(peer.id, After::Now, Message { term: *term, body });
@@ -128,9 +129,9 @@ impl Raft {
     /// Records that the node has sent the requested entries to a peer.
     pub(crate) fn on_sent(&mut self, sent: &Sent) {
         if let Some(peer) = self.peer_mut(sent.to)
-            && peer.filling
+            && peer.is_send_pending
         {
-            peer.filling = false;
+            peer.is_send_pending = false;
             assert_eq!(sent.first, peer.next, "the requested entries are the ones sent");
             peer.sent(sent.last, sent.bytes);
         }
@@ -139,7 +140,7 @@ impl Raft {
     /// Handles entries that the node has read from disk for the peer `to`. The end of this step requests them again.
     pub(crate) fn on_loaded(&mut self, to: NodeId) {
         if let Some(peer) = self.peer_mut(to) {
-            peer.filling = false;
+            peer.is_send_pending = false;
         }
     }
 
@@ -147,19 +148,23 @@ impl Raft {
     /// a heartbeat.
     pub(crate) fn on_unreachable(&mut self, id: NodeId) {
         if let Some(peer) = self.peer_mut(id)
-            && !matches!(peer.flow, Flow::Snapshot)
+            && !matches!(peer.state, ProgressState::Snapshot)
         {
             // Keep the current probe position, because an earlier position may be compacted.
-            let next = if matches!(peer.flow, Flow::Probe { .. }) { peer.next } else { peer.matched.next() };
+            let next = if matches!(peer.state, ProgressState::Probe { .. }) {
+                peer.next
+            } else {
+                peer.matched.next()
+            };
             peer.probe(next, true);
         }
     }
 
     /// Handles a new connection: a leader contacts the peer immediately, and a voter without a leader schedules an early election.
     pub(crate) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
-        self.hasten_by_place();
+        self.schedule_early_election();
         if let Some(peer) = self.peer_mut(id)
-            && let Flow::Probe { waiting } = &mut peer.flow
+            && let ProgressState::Probe { waiting } = &mut peer.state
         {
             *waiting = false;
         }
@@ -172,7 +177,7 @@ impl Raft {
 
     /// Checks the term of a peer's response, and records the contact and the echoed read round. Returns `false` if the caller must ignore the
     /// response.
-    pub(crate) fn hear_peer(
+    pub(crate) fn accept_response(
         &mut self,
         from: NodeId,
         term: Term,
@@ -189,10 +194,10 @@ impl Raft {
         let mut is_of_this_term = term == current;
         is_of_this_term |= mutated("raft/ack-of-another-term");
         let Some(peer) = leading.peer_mut(from).filter(|_| is_of_this_term) else { return false };
-        (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
+        (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
         if round > peer.round {
             peer.round = round.min(newest);
-            self.answer_reads(effects);
+            self.complete_reads(effects);
         }
         true
     }
@@ -220,10 +225,10 @@ impl Raft {
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
         let (found, _) = self.log.last_within(hint, hint_term);
         let Some(peer) = self.peer_mut(from) else { return };
-        let current = match peer.flow {
-            Flow::Probe { .. } => prev == peer.next.prev(),
-            Flow::Stream(_) => prev > peer.matched,
-            Flow::Snapshot => false,
+        let current = match peer.state {
+            ProgressState::Probe { .. } => prev == peer.next.prev(),
+            ProgressState::Replicate(_) => prev > peer.matched,
+            ProgressState::Snapshot => false,
         };
         if current {
             peer.probe(found.next().min(prev), false);
@@ -232,7 +237,12 @@ impl Raft {
 
     /// Handles a heartbeat response, which proves that the peer is reachable. If the entries in flight were not acknowledged since the last
     /// heartbeat, sends a single probe, which queues behind those entries.
-    pub(crate) fn on_heard(&mut self, from: NodeId, priority: u8, effects: &mut Effects<Message>) {
+    pub(crate) fn on_heartbeat_response(
+        &mut self,
+        from: NodeId,
+        priority: u8,
+        effects: &mut Effects<Message>,
+    ) {
         let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
         let round = leading.reads.newest();
         let Some(peer) = leading.peer_mut(from) else { return };
@@ -240,13 +250,13 @@ impl Raft {
         if !std::mem::take(&mut peer.stalled) {
             return;
         }
-        match &mut peer.flow {
-            Flow::Probe { waiting } => *waiting = false,
-            Flow::Stream(_) => match append_message(*term, log, *commit, peer, round) {
+        match &mut peer.state {
+            ProgressState::Probe { waiting } => *waiting = false,
+            ProgressState::Replicate(_) => match append_message(*term, log, *commit, peer, round) {
                 Some(message) => effects.send(from, After::Now, message),
                 None => peer.probe(peer.matched.next(), false),
             },
-            Flow::Snapshot => {}
+            ProgressState::Snapshot => {}
         }
     }
 
@@ -259,18 +269,18 @@ impl Raft {
             self.step_down(effects);
             return;
         }
-        self.forget_leaving_peers();
-        self.reconsider_transfer();
+        self.drop_removed_peers();
+        self.retry_or_start_transfer();
         let next = self.timers.now + self.timers.timing.heartbeat;
-        let memory = self.timers.timing.election_timeout_min;
+        let max_age = self.timers.timing.election_timeout_min;
         let (now, leases) = (self.timers.now, self.options.lease_drift_ppm_max.is_some());
         if let State::Leader(leading) = &mut self.state {
             if leases {
-                leading.reads.begin_round(now, memory);
+                leading.reads.begin_round(now, max_age);
             }
             leading.heartbeat = UnhashedTime(next);
             for peer in &mut leading.peers {
-                peer.stalled = peer.expects_answer();
+                peer.stalled = peer.has_append_in_flight();
             }
         }
         self.send_heartbeats(effects);
@@ -281,7 +291,7 @@ impl Raft {
         let round = leading.reads.newest();
         leading.reads.was_asked(round);
         for peer in &mut leading.peers {
-            peer.asked = round;
+            peer.round_sent = round;
             effects.send(peer.id, After::Now, heartbeat_message(*term, log, *commit, peer, round));
             peer.commit_sent = peer.matched.min(*commit);
         }
@@ -333,7 +343,7 @@ impl Raft {
         is_of_this_term |= mutated("raft/commit-of-an-earlier-term");
         if is_of_this_term {
             self.commit_upto(held, effects);
-            self.answer_reads(effects);
+            self.complete_reads(effects);
         }
     }
 }
@@ -369,8 +379,8 @@ pub(crate) fn heartbeat_message(
 }
 
 /// Returns the commit index to send to `peer`, unless the peer already has it or a pending append will carry it.
-pub(crate) fn news_for(log: &TrackedLog, commit: Index, peer: &Peer) -> Option<(Index, Generation)> {
-    if commit <= peer.commit_sent || peer.filling {
+pub(crate) fn unsent_commit(log: &TrackedLog, commit: Index, peer: &Peer) -> Option<(Index, Generation)> {
+    if commit <= peer.commit_sent || peer.is_send_pending {
         return None;
     }
     Some(commit_known_to(log, commit, peer)).filter(|(commit, _)| *commit > peer.commit_sent)

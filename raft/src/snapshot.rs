@@ -3,8 +3,8 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};
 
-use crate::log::Terms as _;
-use crate::progress::Flow;
+use crate::log::RaftLog as _;
+use crate::progress::ProgressState;
 use crate::raft::{Raft, State};
 use crate::{Body, Message, Term};
 
@@ -50,13 +50,13 @@ impl Raft {
         self.refresh_membership(effects);
         effects.restore = Some(mark);
         self.commit_upto(index, effects);
-        self.answer_reads(effects);
+        self.complete_reads(effects);
     }
 
     /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes the peer.
     pub(crate) fn on_snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         let Some(peer) = self.peer_mut(to) else { return };
-        if matches!(peer.flow, Flow::Snapshot) {
+        if matches!(peer.state, ProgressState::Snapshot) {
             match upto {
                 Some(upto) => peer.probe(upto.next(), false),
                 // Retry only after the peer's next response.

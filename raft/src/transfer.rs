@@ -32,7 +32,7 @@ impl Raft {
         if !matches!(self.state, State::Leader(_)) {
             return Err(Refusal::NotLeader);
         }
-        let is_open = self.change.is_under_way() || self.is_membership_open();
+        let is_open = self.change.is_in_progress() || self.is_membership_uncommitted();
         self.handover.check_idle(self.are_voters_changing(), is_open)?;
         request.transfer_target(|node| self.membership.voters().contains(&node), || self.transfer_target())
     }
@@ -61,21 +61,24 @@ impl Raft {
 
     /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with each
     /// heartbeat.
-    pub(crate) fn reconsider_transfer(&mut self) {
+    pub(crate) fn retry_or_start_transfer(&mut self) {
         let State::Leader(leading) = &self.state else { return };
-        if self.handover.is_under_way() {
+        if self.handover.is_in_progress() {
             return self.handover.ask_again();
         }
         let (now, timing) = (self.timers.now, &self.timers.timing);
         let retry_after = timing.election_timeout_max * RETRY_TIMEOUTS;
-        let patient = self.handover.began().is_some_and(|began| now.since(began) < retry_after);
-        if patient || self.change.is_under_way() || self.membership.is_joint() || self.commit < leading.start
+        let is_backing_off = self.handover.began().is_some_and(|began| now.since(began) < retry_after);
+        if is_backing_off
+            || self.change.is_in_progress()
+            || self.membership.is_joint()
+            || self.commit < leading.start
         {
             return;
         }
         let (own, last) = (self.options.priority, self.log.last());
-        let is_worthier = |peer: &Peer| peer.priority > own && peer.matched == last;
-        let target = self.transfer_target().filter(|target| leading.peer(*target).is_some_and(is_worthier));
+        let is_preferred = |peer: &Peer| peer.priority > own && peer.matched == last;
+        let target = self.transfer_target().filter(|target| leading.peer(*target).is_some_and(is_preferred));
         if let Some(target) = target {
             self.handover.begin(target, now, timing);
         }

@@ -7,13 +7,13 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::Format;
-use crate::encoding::fingerprint::fingerprint;
-use crate::encoding::mismatch::{Mismatch, Stop, refusal};
-use crate::encoding::schema::Schema;
-use crate::payload::too_large;
+use crate::encoding::payload::too_large;
+use crate::encoding::round_trip::Format;
+use crate::encoding::round_trip::fingerprint::fingerprint;
+use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
+use crate::encoding::round_trip::schema::Schema;
+use crate::encoding::serde_snapshot::write_checked;
 use crate::record::BODY_BYTES_MAX;
-use crate::serde_snapshot::write_checked;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 
 /// A wrapper that encodes a command, response or query as JSON: `type Command = Json<Command>`. For a state, use
@@ -27,7 +27,7 @@ pub struct Json<T>(pub T);
 
 /// Compares a value with the schema of its type, without output.
 fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<Mismatch>, Stop> {
-    write_checked(value, (Schema::of::<T>(Format::Json), Format::Json), &mut io::sink(), &mut None)
+    write_checked(value, Schema::of::<T>(Format::Json), Format::Json, &mut io::sink(), &mut None)
 }
 
 /// Returns the error message for a value that failed the round trip. `error` is the error of `serde_json`, if any.

@@ -10,10 +10,10 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::PayloadSchema;
-use crate::encoding::fingerprint::fingerprint;
-use crate::encoding::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
-use crate::encoding::schema::Schema;
-use crate::encoding::{Format, checker};
+use crate::encoding::round_trip::fingerprint::fingerprint;
+use crate::encoding::round_trip::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
+use crate::encoding::round_trip::schema::Schema;
+use crate::encoding::round_trip::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
 
 /// A command, response or query that can be encoded as bytes.
@@ -95,7 +95,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         let start = out.len();
         let appender = Appender { out, end: start.saturating_add(BODY_BYTES_MAX) };
-        match checker::write(self, (Schema::of::<Self>(Format::Postcard), Format::Postcard), appender) {
+        match checker::write(self, Schema::of::<Self>(Format::Postcard), Format::Postcard, appender) {
             Ok(None) => Ok(()),
             Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
             Err(stop) => Err(stopped(type_name::<Self>(), stop)),

@@ -6,8 +6,8 @@ use std::io::{self, Read, Write};
 use bytes::{Bytes, BytesMut};
 use prost::{DecodeError, Message};
 
-use crate::encoding::mismatch::refusal;
-use crate::payload::too_large;
+use crate::encoding::payload::too_large;
+use crate::encoding::round_trip::mismatch::refusal;
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 

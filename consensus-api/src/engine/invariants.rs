@@ -10,8 +10,8 @@ impl Invariants {
     /// # Panics
     /// Panics with `message` if `condition` is false.
     #[track_caller]
-    pub fn hold(&mut self, law: bool, sentence: &str) {
+    pub fn hold(&mut self, condition: bool, message: &str) {
         self.0 += 1;
-        assert!(law, "{sentence}");
+        assert!(condition, "{message}");
     }
 }

@@ -1,5 +1,10 @@
 //! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure and describe an engine.
 
+pub(crate) mod durable_state;
+pub(crate) mod event;
+pub(crate) mod invariants;
+pub(crate) mod wire;
+
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
@@ -54,7 +59,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     ///
     /// # Errors
     /// Returns a [`StartError`] if the options are invalid or the engine cannot use the log.
-    fn recover(setup: Setup<Self::Options>, outline: &LogSummary) -> Result<Self, StartError>;
+    fn recover(setup: Setup<Self::Options>, summary: &LogSummary) -> Result<Self, StartError>;
 
     /// Handles an event and appends the results to `effects`. `now` never decreases from call to call.
     fn step(&mut self, now: Time, event: Event<'_, Self::Message>, effects: &mut Effects<Self::Message>);

@@ -81,7 +81,7 @@ impl CatchUp {
     pub fn find_late(
         &mut self,
         (now, goal): (Time, Index),
-        (timing, patience): (&Timing, Duration),
+        (timing, timeout): (&Timing, Duration),
         (leader, current): (NodeId, &Membership),
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
@@ -89,19 +89,19 @@ impl CatchUp {
         let is_known = |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.all {
             let known = progress(voter.id);
-            let silence = now.since(known.map_or(began, |(_, heard)| heard.max(began)));
-            let is_heard = silence < timing.election_timeout_min;
-            if voter.caught_up && is_heard {
+            let silence = now.since(known.map_or(began, |(_, contact)| contact.max(began)));
+            let is_responsive = silence < timing.election_timeout_min;
+            if voter.caught_up && is_responsive {
                 continue;
             }
             voter.caught_up = false;
             if known.is_some_and(|(reached, _)| reached >= voter.goal) {
-                let is_near = is_heard && now.since(voter.began.0) < timing.election_timeout_min;
-                voter.caught_up = is_near && is_known(voter.id);
+                let is_round_short = is_responsive && now.since(voter.began.0) < timing.election_timeout_min;
+                voter.caught_up = is_round_short && is_known(voter.id);
                 (voter.began, voter.goal) = (UnhashedTime(now), goal);
             }
             let is_silent = silence >= timing.election_timeout_max * Self::SILENT_TIMEOUTS_MAX;
-            if !voter.caught_up && (is_silent || now.since(began) >= patience) {
+            if !voter.caught_up && (is_silent || now.since(began) >= timeout) {
                 return Some(voter.id);
             }
         }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     /// Returns a catch-up in which learner 4 must reach index 100, and the current membership.
-    fn one() -> (CatchUp, Membership) {
+    fn catch_up_of_node_4() -> (CatchUp, Membership) {
         let current = members(&[1, 2, 3], &[4]);
         (CatchUp::of(&members(&[1, 2, 3, 4], &[]), &current, BEGIN, Index(100)), current)
     }
@@ -134,16 +134,18 @@ mod tests {
     fn late(
         catch_up: &mut CatchUp,
         current: &Membership,
-        (after, reached, silent): (u32, u64, u32),
+        after: u32,
+        reached: u64,
+        silent: u32,
     ) -> Option<NodeId> {
         let now = BEGIN + SECOND / 1000 * after;
         let progress = |id| (id == NEW).then_some((Index(reached), now - SECOND / 1000 * silent));
-        let patience = SECOND * 60;
-        catch_up.find_late((now, Index(200)), (&Timing::default(), patience), (LEADER, current), progress)
+        let timeout = SECOND * 60;
+        catch_up.find_late((now, Index(200)), (&Timing::default(), timeout), (LEADER, current), progress)
     }
 
     #[test]
-    fn a_new_node_is_added_as_a_learner_and_removed_if_the_change_fails() {
+    fn new_node_is_added_as_learner_and_removed_on_abort() {
         let current = members(&[1, 2], &[3]);
         let target = members(&[2, 3, 4], &[5]).with_address(NEW, "there").expect("a short one");
         let catch_up = CatchUp::of(&target, &current, BEGIN, Index(1));
@@ -155,8 +157,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_catches_up_without_a_change_of_membership() {
-        let (catch_up, current) = one();
+    fn existing_learner_needs_no_membership_entry() {
+        let (catch_up, current) = catch_up_of_node_4();
         assert_eq!(catch_up.admitted(&members(&[1, 2, 3, 4], &[]), &current), Ok(None));
         assert_eq!(catch_up.dismissed(&current), None);
         assert!(
@@ -166,53 +168,49 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_was_short_is_the_last() {
-        let (mut catch_up, current) = one();
-        assert_eq!(late(&mut catch_up, &current, (900, 99, 0)), None);
+    fn round_shorter_than_election_timeout_completes_catch_up() {
+        let (mut catch_up, current) = catch_up_of_node_4();
+        assert_eq!(late(&mut catch_up, &current, 900, 99, 0), None);
         assert!(!catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, (1000, 100, 0)), None, "there, and it took a timeout");
+        assert_eq!(late(&mut catch_up, &current, 1000, 100, 0), None, "there, and it took a timeout");
         assert!(!catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, (1500, 199, 0)), None);
+        assert_eq!(late(&mut catch_up, &current, 1500, 199, 0), None);
         assert!(!catch_up.have_caught_up(), "the second round ends at 200");
-        assert_eq!(late(&mut catch_up, &current, (1999, 200, 0)), None);
+        assert_eq!(late(&mut catch_up, &current, 1999, 200, 0), None);
         assert!(catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, (2500, 200, 0)), None);
+        assert_eq!(late(&mut catch_up, &current, 2500, 200, 0), None);
         assert!(catch_up.have_caught_up(), "however much is written since");
     }
 
     #[test]
-    fn a_silent_member_has_to_catch_up_again() {
-        let (mut catch_up, current) = one();
-        assert_eq!(late(&mut catch_up, &current, (500, 100, 0)), None);
+    fn unresponsive_member_must_catch_up_again() {
+        let (mut catch_up, current) = catch_up_of_node_4();
+        assert_eq!(late(&mut catch_up, &current, 500, 100, 0), None);
         assert!(catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, (2500, 200, 1000)), None);
+        assert_eq!(late(&mut catch_up, &current, 2500, 200, 1000), None);
         assert!(!catch_up.have_caught_up(), "it waits for others, and is gone");
-        assert_eq!(late(&mut catch_up.clone(), &current, (2600, 200, 0)), None);
-        assert_eq!(late(&mut catch_up, &current, (20_000, 200, 10_000)), Some(NEW));
+        assert_eq!(late(&mut catch_up.clone(), &current, 2600, 200, 0), None);
+        assert_eq!(late(&mut catch_up, &current, 20_000, 200, 10_000), Some(NEW));
     }
 
     #[test]
-    fn a_member_that_is_silent_or_takes_too_long_is_late() {
-        let (mut catch_up, current) = one();
-        assert_eq!(late(&mut catch_up.clone(), &current, (20_000, 50, 9_999)), None);
-        assert_eq!(late(&mut catch_up.clone(), &current, (20_000, 50, 10_000)), Some(NEW));
-        assert_eq!(
-            late(&mut catch_up.clone(), &current, (9_999, 50, 20_000)),
-            None,
-            "silent before it began"
-        );
-        assert_eq!(late(&mut catch_up.clone(), &current, (59_999, 50, 0)), None);
-        assert_eq!(late(&mut catch_up, &current, (60_000, 50, 0)), Some(NEW));
+    fn unresponsive_or_slow_member_is_reported_late() {
+        let (mut catch_up, current) = catch_up_of_node_4();
+        assert_eq!(late(&mut catch_up.clone(), &current, 20_000, 50, 9_999), None);
+        assert_eq!(late(&mut catch_up.clone(), &current, 20_000, 50, 10_000), Some(NEW));
+        assert_eq!(late(&mut catch_up.clone(), &current, 9_999, 50, 20_000), None, "silent before it began");
+        assert_eq!(late(&mut catch_up.clone(), &current, 59_999, 50, 0), None);
+        assert_eq!(late(&mut catch_up, &current, 60_000, 50, 0), Some(NEW));
     }
 
     #[test]
-    fn a_member_without_a_recorded_disk_has_not_caught_up_if_the_leaders_is_recorded() {
-        let (mut catch_up, current) = one();
+    fn member_without_recorded_store_is_not_caught_up() {
+        let (mut catch_up, current) = catch_up_of_node_4();
         let current = current.with_store(LEADER, StoreId(1)).expect("a member");
-        assert_eq!(late(&mut catch_up, &current, (10, 100, 0)), None);
+        assert_eq!(late(&mut catch_up, &current, 10, 100, 0), None);
         assert!(!catch_up.have_caught_up());
         let current = current.with_store(NEW, StoreId(4)).expect("a member");
-        assert_eq!(late(&mut catch_up, &current, (20, 200, 0)), None);
+        assert_eq!(late(&mut catch_up, &current, 20, 200, 0), None);
         assert!(catch_up.have_caught_up());
     }
 }

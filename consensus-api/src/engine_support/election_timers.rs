@@ -69,20 +69,20 @@ impl ElectionTimers {
     ///
     /// Call this method when the member can reach its peers. After a start of the whole cluster there is no leader, so waiting for a full
     /// timeout is useless. `position` is the member's position among the voters, which campaign in that order to avoid split votes.
-    pub fn hasten(&mut self, place: usize) {
+    pub fn campaign_early(&mut self, position: usize) {
         let heartbeat = self.timing.heartbeat;
-        let turn = (heartbeat / 2).saturating_mul(u32::try_from(place).unwrap_or(u32::MAX));
+        let stagger = (heartbeat / 2).saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
         if self.contact == self.started {
-            let at = self.now.max(self.votes_from) + heartbeat / 5 + turn;
+            let at = self.now.max(self.votes_from) + heartbeat / 5 + stagger;
             self.early = Some(self.early.map_or(at, |early| early.min(at)));
         }
     }
 
     /// Cancels a scheduled early election. If `is_first`, schedules a new early election in the first voter's position.
-    pub fn hasten_only_first(&mut self, now: Time, is_first: bool) {
+    pub fn campaign_early_if_first(&mut self, now: Time, is_first: bool) {
         (self.now, self.early) = (self.now.max(now), None);
         if is_first {
-            self.hasten(0);
+            self.campaign_early(0);
         }
     }
 
@@ -107,7 +107,7 @@ impl ElectionTimers {
     }
 
     /// Records a message from the leader, and restarts the election timer with the same timeout.
-    pub fn hear_leader(&mut self) {
+    pub fn record_leader_contact(&mut self) {
         (self.contact, self.early) = (self.now, None);
         self.election = self.now + self.timeout;
     }
@@ -116,19 +116,24 @@ impl ElectionTimers {
     ///
     /// If that host fails, thousands of groups lose their leader at once, and with random timeouts some groups would split their votes.
     /// Therefore each other voter gets its own slice of the timeout range, in an order that differs from group to group.
-    pub fn hear_pulse(&mut self, at: Time, (node, leader): (NodeId, NodeId), members: &Membership) {
+    pub fn record_host_heartbeat(
+        &mut self,
+        at: Time,
+        (node, leader): (NodeId, NodeId),
+        members: &Membership,
+    ) {
         if at <= self.contact {
             return;
         }
         let others = || members.voters().iter().filter(|voter| **voter != leader);
-        let (count, place) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
+        let (count, position) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
         let first = Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
-        let turn = (place.unwrap_or_default() as u32 + first) % count;
+        let slice = (position.unwrap_or_default() as u32 + first) % count;
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
         (self.contact, self.early) = (at, None);
         self.election = at
             + min
-            + max.saturating_sub(min) / count * turn
+            + max.saturating_sub(min) / count * slice
             + self.timeout.saturating_sub(min) / (2 * count);
     }
 
@@ -140,7 +145,7 @@ impl ElectionTimers {
     /// Returns whether this leader considers a member reachable whose last response arrived at `contact`.
     ///
     /// Returns `Some(false)` after the minimum election timeout. Until then, returns `None` if the response predates this leader's election.
-    pub fn hears(&self, contact: Time) -> Option<bool> {
+    pub fn is_reachable(&self, contact: Time) -> Option<bool> {
         if self.is_long_ago(contact) {
             return Some(false);
         }
@@ -149,8 +154,8 @@ impl ElectionTimers {
 
     /// Like [`is_reachable`](Self::is_reachable), for a replica that last responded at `responded` and whose last response or host heartbeat
     /// arrived at `contact`. A host outlives its replicas, so host heartbeats alone yield `None`.
-    pub fn hears_replica(&self, answered: Time, contact: Time) -> Option<bool> {
-        self.hears(answered).filter(|hears| *hears || self.is_long_ago(contact))
+    pub fn is_replica_reachable(&self, responded: Time, contact: Time) -> Option<bool> {
+        self.is_reachable(responded).filter(|reachable| *reachable || self.is_long_ago(contact))
     }
 }
 

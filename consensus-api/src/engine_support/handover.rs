@@ -51,8 +51,8 @@ impl Handover {
         are_voters_changing: bool,
         is_membership_open: bool,
     ) -> Result<(), Refusal> {
-        if self.is_under_way() {
-            return Err(TransferRequest::UNDER_WAY);
+        if self.is_in_progress() {
+            return Err(TransferRequest::IN_PROGRESS);
         }
         if are_voters_changing {
             return Err(TransferRequest::CHANGING);
@@ -70,7 +70,7 @@ impl Handover {
     /// Starts a transfer to `target` on a leader whose removal from the voters is committed (Ongaro's thesis, section 4.2.2).
     /// Returns `true` if the leader must step down instead, because there is no target and no transfer in progress.
     pub fn retire(&mut self, target: Option<NodeId>, now: Time, timing: &Timing) -> bool {
-        if self.is_under_way() {
+        if self.is_in_progress() {
             return false;
         }
         if let Some(target) = target {
@@ -80,7 +80,7 @@ impl Handover {
     }
 
     /// Returns whether a transfer is in progress. The leader accepts no proposals during a transfer.
-    pub const fn is_under_way(&self) -> bool {
+    pub const fn is_in_progress(&self) -> bool {
         self.transfer.is_some()
     }
 
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_is_asked_once_it_is_ready_and_again_after_a_heartbeat() {
+    fn target_is_asked_when_ready_and_again_after_heartbeat() {
         let mut handover = requested();
         assert_eq!(handover.ask(|_| false), None);
         assert_eq!(handover.ask(|target| target == TARGET), Some(TARGET));
@@ -188,22 +188,22 @@ mod tests {
     }
 
     #[test]
-    fn it_fails_at_its_deadline_or_with_the_vote_of_its_target() {
+    fn transfer_fails_on_timeout_or_when_target_loses_vote() {
         for (now, votes, reason) in [
             (requested().deadline(), true, TransferRequest::NOT_TAKEN),
             (Time::ZERO, false, TransferRequest::LOST_VOTE),
         ] {
             let mut handover = requested();
             assert_eq!(outcomes(|effects| assert!(!handover.has_failed(Time::ZERO, |_| true, effects))), []);
-            let told = outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
-            assert_eq!(told, [Outcome::Refused(reason)]);
-            assert!(!handover.is_under_way() && handover.deadline() == Time::MAX);
+            let reported = outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
+            assert_eq!(reported, [Outcome::Refused(reason)]);
+            assert!(!handover.is_in_progress() && handover.deadline() == Time::MAX);
             assert_eq!(handover.began(), Some(Time::ZERO), "its target may yet come to lead");
         }
     }
 
     #[test]
-    fn a_leader_without_a_vote_hands_over_or_steps_down() {
+    fn removed_leader_transfers_or_steps_down() {
         let (mut handover, timing) = (Handover::default(), Timing::default());
         assert!(handover.retire(None, Time::ZERO, &timing));
         assert!(!handover.retire(Some(TARGET), Time::ZERO, &timing));
@@ -212,16 +212,16 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_waits_for_no_other_and_for_no_change_of_membership() {
+    fn check_idle_during_transfer_or_change_rejects() {
         let (idle, busy) = (Handover::default(), requested());
         assert_eq!(idle.check_idle(false, false), Ok(()));
         assert_eq!(idle.check_idle(false, true), Err(TransferRequest::SETTLING));
         assert_eq!(idle.check_idle(true, true), Err(TransferRequest::CHANGING));
-        assert_eq!(busy.check_idle(true, true), Err(TransferRequest::UNDER_WAY));
+        assert_eq!(busy.check_idle(true, true), Err(TransferRequest::IN_PROGRESS));
     }
 
     #[test]
-    fn the_request_is_answered_once_the_next_leader_is_known() {
+    fn request_completes_once_next_leader_is_known() {
         let mut handover = requested();
         assert_eq!(outcomes(|effects| handover.on_leader(THIS, THIS, effects)), [], "it is under way");
         handover.stop_leading();

@@ -14,7 +14,7 @@ use crate::{
 /// New voters first [catch up](CatchUp) as learners. The leader then appends the target membership, and responds once it is active.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct MembershipChange {
-    under_way: Option<Box<Change>>,
+    in_progress: Option<Box<Change>>,
     /// The request that removed this leader. The response waits until the leader has stepped down, because the operator may then shut
     /// the node down.
     removal: Option<ProposalId>,
@@ -30,13 +30,13 @@ struct Change {
     catch_up: Option<CatchUp>,
 }
 
-const IS_UNDER_WAY: &str = "another change of membership is under way; ask again when it is done";
+const CHANGE_IN_PROGRESS: &str = "another change of membership is under way; ask again when it is done";
 
 impl MembershipChange {
     /// The rejection while another change is in progress that may take long.
-    pub const UNDER_WAY: Refusal = Refusal::Invalid(IS_UNDER_WAY);
+    pub const IN_PROGRESS: Refusal = Refusal::Invalid(CHANGE_IN_PROGRESS);
     /// The temporary rejection while another change is about to complete. The node retries the request.
-    pub const ENDING: Refusal = Refusal::NotYet(IS_UNDER_WAY);
+    pub const ENDING: Refusal = Refusal::NotYet(CHANGE_IN_PROGRESS);
     /// The rejection of a target with outgoing voters. The engine itself decides how long the old voters take part.
     pub const OUTGOING: Refusal =
         Refusal::Invalid("a membership is asked for without outgoing voters; the leader knows them");
@@ -54,18 +54,18 @@ impl MembershipChange {
     }
 
     /// Returns whether a change is in progress.
-    pub const fn is_under_way(&self) -> bool {
-        self.under_way.is_some()
+    pub const fn is_in_progress(&self) -> bool {
+        self.in_progress.is_some()
     }
 
     /// Returns whether the target membership is appended and the request is still pending.
     pub fn is_written(&self) -> bool {
-        self.under_way.as_ref().is_some_and(|change| change.catch_up.is_none())
+        self.in_progress.as_ref().is_some_and(|change| change.catch_up.is_none())
     }
 
     /// Returns whether the change in progress alters the voters, which may take long. Other changes, such as of an address, finish quickly.
     pub fn changes_voters(&self, current: &Membership) -> bool {
-        self.under_way.as_ref().is_some_and(|change| change.target.voters() != current.voters())
+        self.in_progress.as_ref().is_some_and(|change| change.target.voters() != current.voters())
     }
 
     /// Handles a request to change the membership from `current` to `target`. Completes the request immediately if they are equal.
@@ -99,7 +99,7 @@ impl MembershipChange {
             answer(Outcome::Refused(Refusal::Invalid(problem)));
             return None;
         };
-        self.under_way = Some(Box::new(Change { request, target, catch_up: Some(catch_up) }));
+        self.in_progress = Some(Box::new(Change { request, target, catch_up: Some(catch_up) }));
         grown
     }
 
@@ -111,7 +111,7 @@ impl MembershipChange {
         leader: (NodeId, &Membership),
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
-        self.under_way.as_mut()?.catch_up.as_mut()?.find_late(at, limits, leader, progress)
+        self.in_progress.as_mut()?.catch_up.as_mut()?.find_late(at, limits, leader, progress)
     }
 
     /// Advances the change. Call this method when all entries appended for the change are committed.
@@ -125,11 +125,11 @@ impl MembershipChange {
         (leader, current): (NodeId, &Membership),
         effects: &mut Effects<M>,
     ) -> Option<(ProposalId, Membership)> {
-        let change = self.under_way.as_mut()?;
+        let change = self.in_progress.as_mut()?;
         let request = change.request;
         match (&change.catch_up, late) {
             (None, _) if is_settled => {
-                self.under_way = None;
+                self.in_progress = None;
                 if current.is_voter(leader) {
                     effects.proposals.push((request, Outcome::Completed));
                 } else {
@@ -139,7 +139,7 @@ impl MembershipChange {
             }
             (Some(catch_up), Some(late)) => {
                 let former = catch_up.dismissed(current);
-                self.under_way = None;
+                self.in_progress = None;
                 effects.proposals.push((request, Outcome::Refused(Refusal::NotCaughtUp(late))));
                 former.map(|former| (ProposalId::default(), former))
             }
@@ -153,7 +153,7 @@ impl MembershipChange {
 
     /// Records that this leader has appended the last entry of a change, which an earlier leader may have started.
     pub fn resume(&mut self, request: ProposalId, target: Membership) {
-        self.under_way = Some(Box::new(Change { request, target, catch_up: None }));
+        self.in_progress = Some(Box::new(Change { request, target, catch_up: None }));
     }
 
     /// Handles the loss of leadership, which ends a change in progress with [`Outcome::Unknown`].
@@ -161,8 +161,8 @@ impl MembershipChange {
     /// `is_resumed` states that the engine's entries carry the request ID and a later leader completes the change. In that case, a request
     /// whose target membership is already appended gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
-        let Self { under_way, removal } = std::mem::take(self);
-        let ends = under_way.filter(|change| !is_resumed || change.catch_up.is_some());
+        let Self { in_progress, removal } = std::mem::take(self);
+        let ends = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
         effects.proposals.extend(ends.map(|change| (change.request, Outcome::Unknown)));
         effects.proposals.extend(removal.map(|request| (request, Outcome::Completed)));
     }
@@ -191,7 +191,7 @@ mod tests {
 
     impl Leader {
         /// Creates a leader that has accepted a request for `target` and appended the first membership, if any.
-        fn asked_for(target: &Membership) -> Self {
+        fn requested(target: &Membership) -> Self {
             let (change, current) = (MembershipChange::default(), members(&[1, 2, 3], &[]));
             let mut leader = Self { change, current, effects: Effects::new() };
             let generation = Generation::new(3, LEADER);
@@ -217,47 +217,47 @@ mod tests {
     }
 
     #[test]
-    fn a_new_voter_catches_up_before_the_requested_membership_is_written() {
+    fn new_voter_catches_up_before_target_is_appended() {
         let target = members(&[1, 2, 3, 4], &[]);
-        let mut leader = Leader::asked_for(&target);
+        let mut leader = Leader::requested(&target);
         assert_eq!(leader.current, members(&[1, 2, 3], &[4]));
         assert!(leader.change.changes_voters(&leader.current) && !leader.change.is_written());
         assert_eq!(leader.step(None, true), None, "it has yet to catch up");
-        let (timing, patience) = (Timing::default(), Duration::from_secs(60));
+        let (timing, timeout) = (Timing::default(), Duration::from_secs(60));
         let (at, reached) = ((BEGIN, Index(100)), |_| Some((Index(100), BEGIN)));
-        let late = leader.change.find_late(at, (&timing, patience), (LEADER, &leader.current), reached);
+        let late = leader.change.find_late(at, (&timing, timeout), (LEADER, &leader.current), reached);
         assert_eq!((late, leader.step(late, true)), (None, Some(REQUEST)));
         assert_eq!((&leader.current, leader.change.is_written()), (&target, true));
         assert_eq!((leader.step(None, false), leader.answers().len()), (None, 1), "not in force");
         assert_eq!((leader.step(None, true), leader.answers()[1]), (None, Outcome::Completed));
-        assert!(!leader.change.is_under_way());
+        assert!(!leader.change.is_in_progress());
     }
 
     #[test]
-    fn a_change_whose_new_voter_is_late_is_undone() {
-        let mut leader = Leader::asked_for(&members(&[1, 4], &[]));
+    fn change_with_late_voter_is_rolled_back() {
+        let mut leader = Leader::requested(&members(&[1, 4], &[]));
         assert_eq!(leader.step(Some(NodeId(4)), true), Some(ProposalId::default()));
         assert_eq!(leader.current, members(&[1, 2, 3], &[]));
         assert_eq!(leader.answers()[1..], [Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)))]);
-        assert!(!leader.change.is_under_way());
+        assert!(!leader.change.is_in_progress());
     }
 
     #[test]
-    fn a_removed_leader_answers_once_it_has_stepped_down() {
-        let mut leader = Leader::asked_for(&members(&[2, 3], &[]));
+    fn removed_leader_responds_after_stepping_down() {
+        let mut leader = Leader::requested(&members(&[2, 3], &[]));
         assert_eq!((leader.step(None, true), leader.step(None, true)), (Some(REQUEST), None));
-        assert_eq!((leader.change.is_under_way(), leader.answers().len()), (false, 1));
+        assert_eq!((leader.change.is_in_progress(), leader.answers().len()), (false, 1));
         leader.change.stop_leading(true, &mut leader.effects);
         leader.change.stop_leading(true, &mut leader.effects);
         assert_eq!(leader.answers()[1..], [Outcome::Completed]);
     }
 
     #[test]
-    fn what_becomes_of_a_change_without_its_leader_depends_on_the_engine() {
+    fn stop_leading_reports_unknown_unless_change_is_resumed() {
         for (is_written, is_resumed, answered) in
             [(false, true, true), (false, false, true), (true, true, false), (true, false, true)]
         {
-            let mut leader = Leader::asked_for(&members(&[1, 2], &[]));
+            let mut leader = Leader::requested(&members(&[1, 2], &[]));
             if is_written {
                 leader.step(None, true);
             }
@@ -268,10 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_so_already_is_done_and_what_cannot_be_is_refused() {
-        let same = Leader::asked_for(&members(&[1, 2, 3], &[]));
+    fn unchanged_target_completes_and_invalid_target_is_rejected() {
+        let same = Leader::requested(&members(&[1, 2, 3], &[]));
         assert_eq!(
-            (same.answers()[1..].to_vec(), same.change.is_under_way()),
+            (same.answers()[1..].to_vec(), same.change.is_in_progress()),
             (vec![Outcome::Completed], false)
         );
         assert!(MembershipChange::check_target(&members(&[], &[1])).is_err());
@@ -282,7 +282,7 @@ mod tests {
         let (target, mut effects) = (Membership::of_voters(many(1)).expect("a few"), Effects::<()>::new());
         let (mut change, at) = (MembershipChange::default(), (BEGIN, Index(1)));
         let refused = change.on_request((REQUEST, target), Ok(Generation::ZERO), &current, at, &mut effects);
-        assert!(refused.is_none() && !change.is_under_way());
+        assert!(refused.is_none() && !change.is_in_progress());
         assert!(matches!(effects.proposals[..], [_, (REQUEST, Outcome::Refused(Refusal::Invalid(_)))]));
     }
 }

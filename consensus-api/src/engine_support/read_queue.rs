@@ -28,14 +28,14 @@ pub struct ReadQueue {
     asked: ReadRound,
     /// The highest number that a quorum has echoed.
     confirmed: ReadRound,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingRead>,
     /// The start times of the heartbeat rounds that may prove a lease, oldest first.
-    begun: VecDeque<(ReadRound, UnhashedTime)>,
+    lease_rounds: VecDeque<(ReadRound, UnhashedTime)>,
 }
 
 /// A pending read.
 #[derive(Clone, Copy, Hash, Debug)]
-struct Waiting {
+struct PendingRead {
     id: ReadId,
     round: ReadRound,
     /// The read index: the reading node must have applied up to it.
@@ -59,22 +59,22 @@ impl ReadQueue {
         if mutated("reads/number-used-twice") {
             self.newest.0 = self.newest.0.saturating_sub(1).max(1);
         }
-        self.waiting.push_back(Waiting { id, round: self.newest, index });
+        self.waiting.push_back(PendingRead { id, round: self.newest, index });
     }
 
     /// Starts a heartbeat round for the lease at `now`. An echo of the round proves that the peer followed no other leader until `now`.
     /// Rounds older than `max_age` are dropped, and no longer prove a lease.
-    pub fn begin_round(&mut self, now: Time, memory: Duration) {
+    pub fn begin_round(&mut self, now: Time, max_age: Duration) {
         self.newest.0 += 1;
-        self.begun.push_back((self.newest, UnhashedTime(now)));
-        while self.begun.front().is_some_and(|(_, at)| now.since(at.0) >= memory) {
-            self.begun.pop_front();
+        self.lease_rounds.push_back((self.newest, UnhashedTime(now)));
+        while self.lease_rounds.front().is_some_and(|(_, at)| now.since(at.0) >= max_age) {
+            self.lease_rounds.pop_front();
         }
     }
 
     /// Returns the start time of the newest lease round at or below `echoed`, the number that a quorum has echoed.
     pub fn round_began(&self, echoed: ReadRound) -> Option<Time> {
-        self.begun.iter().rev().find(|(round, _)| *round <= echoed).map(|(_, at)| at.0)
+        self.lease_rounds.iter().rev().find(|(round, _)| *round <= echoed).map(|(_, at)| at.0)
     }
 
     /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects other
@@ -125,15 +125,15 @@ impl ReadQueue {
     pub fn check(&self, least: Index) -> u64 {
         assert!(self.asked <= self.newest, "only reads that have begun are asked about");
         assert!(self.confirmed <= self.newest, "only reads that have begun are confirmed");
-        let mut laws = 2;
+        let mut invariants = 2;
         let mut earlier = None;
         for read in &self.waiting {
             assert!(earlier < Some((read.round, read.index)), "reads wait in order");
             assert!(read.index >= least, "no read waits for less than the leader's first entry");
             earlier = Some((read.round, read.index));
-            laws += 2;
+            invariants += 2;
         }
-        laws
+        invariants
     }
 
     /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns the number of invariants checked.
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_echo_confirms_what_began_before_its_message_left() {
+    fn echo_confirms_only_reads_before_its_message() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(7), Index(4));
         let left = reads.newest();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_confirmed_waits_until_what_it_is_to_see_is_committed() {
+    fn confirmed_read_waits_until_read_index_is_committed() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(1), Index(6));
         assert_eq!(answered(&mut reads, 1, 5), []);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn one_round_serves_all_that_gathered_and_the_next_waits_for_it() {
+    fn next_round_is_due_only_after_previous_round() {
         let mut reads = ReadQueue::default();
         assert!(!reads.is_round_due());
         reads.push(ReadId(1), Index(1));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_begin_anew_keep_their_order_and_need_new_echoes() {
+    fn renumbered_reads_keep_order_and_need_new_echoes() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(1), Index(3));
         reads.push(ReadId(2), Index(8));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_counts_from_the_begin_of_the_newest_round_that_was_echoed() {
+    fn lease_starts_at_newest_echoed_round() {
         let (mut reads, second) = (ReadQueue::default(), Duration::from_secs(1));
         for at in 1..=3 {
             reads.begin_round(Time::ZERO + second * at, second * 2);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_refuses_waiting_requests() {
+    fn refuse_all_rejects_pending_reads() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(1), Index(1));
         let mut effects = Effects::<()>::new();

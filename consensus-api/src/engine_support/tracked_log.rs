@@ -195,12 +195,12 @@ impl TrackedLog {
     }
 
     /// Asserts the invariants of the pending writes and the durable index.
-    pub fn check(&self, laws: &mut Invariants) {
-        laws.hold(self.durable <= self.last(), "only what is in the log is durable");
+    pub fn check(&self, invariants: &mut Invariants) {
+        invariants.hold(self.durable <= self.last(), "only what is in the log is durable");
         let mut newest = None;
         for pending in &self.pending {
-            laws.hold(newest < Some(pending.seq), "writes become durable in order");
-            laws.hold(pending.last <= self.last(), "a write covers no more than the log");
+            invariants.hold(newest < Some(pending.seq), "writes become durable in order");
+            invariants.hold(pending.last <= self.last(), "a write covers no more than the log");
             newest = Some(pending.seq);
         }
     }
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_late_completion_of_a_replaced_write_proves_nothing() {
+    fn late_completion_of_overwritten_write_is_not_durable() {
         let (mut log, mut effects) = (empty(), Effects::new());
         let replaced = write(&mut log, &mut effects, noops(1..=5));
         let later =
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_hangs_once_its_oldest_write_has_taken_an_election_timeout() {
+    fn disk_is_hung_after_write_pending_for_election_timeout() {
         let (mut log, mut effects, timing) = (empty(), Effects::new(), Timing::default());
         let late = Time::ZERO + timing.election_timeout_min;
         assert!(!log.is_disk_hung(late, &timing));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watermark_goes_with_other_writes_once_in_a_while() {
+    fn watermark_is_piggybacked_every_64_entries() {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=99));
         log.write_watermark(Index(63), &mut effects);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replaces_what_it_covers_and_keeps_the_rest() {
+    fn compact_removes_prefix_and_keeps_suffix() {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=9));
         let members = |id| Membership::of_voters([NodeId(id)]).expect("one");

@@ -15,7 +15,7 @@ pub struct TransferRequest {
 
 impl TransferRequest {
     /// The rejection while another transfer is in progress.
-    pub const UNDER_WAY: Refusal =
+    pub const IN_PROGRESS: Refusal =
         Refusal::Invalid("leadership is being handed over already; ask again in a moment");
     /// The rejection during a change of the voters, which could remove the target during the transfer (etcd#11417).
     pub const CHANGING: Refusal =
@@ -87,9 +87,12 @@ impl TransferRequest {
     /// Responds to the request once the former leader `this` has learned of the new `leader`. The request fails unless `leader` is another
     /// member that matches the requested target.
     pub fn end<M>(self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
-        let as_wished = leader != this && self.to.is_none_or(|to| to == leader);
+        let is_requested_leader = leader != this && self.to.is_none_or(|to| to == leader);
         let another = Refusal::Invalid("another member was elected; ask again");
-        self.answer(if as_wished { Outcome::Completed } else { Outcome::Refused(another) }, effects);
+        self.answer(
+            if is_requested_leader { Outcome::Completed } else { Outcome::Refused(another) },
+            effects,
+        );
     }
 
     fn answer<M>(self, outcome: Outcome, effects: &mut Effects<M>) {
@@ -105,12 +108,12 @@ mod tests {
     const THIS: NodeId = NodeId(1);
     const GENERATION: Generation = Generation::new(3, THIS);
 
-    fn asked_for(to: Option<u64>) -> TransferRequest {
+    fn requested(to: Option<u64>) -> TransferRequest {
         let request = ProposalId { node: NodeId(9), incarnation: Incarnation(9), sequence: 9 };
         TransferRequest::new(request, to.map(NodeId))
     }
 
-    fn said(answer: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
+    fn outcomes(answer: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
         let mut effects = Effects::new();
         answer(&mut effects);
         effects.proposals.into_iter().map(|(_, outcome)| outcome).collect()
@@ -124,9 +127,9 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_with_a_voter_or_is_refused() {
+    fn transfer_to_voter_begins_and_to_non_voter_is_rejected() {
         let transfer_target = |to, best: Option<u64>| {
-            asked_for(to)
+            requested(to)
                 .transfer_target(|node| node.0 <= 3, || best.map(NodeId))
                 .map_err(|refusal| refusal.to_string())
         };
@@ -141,10 +144,11 @@ mod tests {
         );
 
         let begin = |transfer_target| {
-            let mut begun = None;
-            let said =
-                said(|effects| begun = asked_for(None).begin(THIS, GENERATION, transfer_target, effects));
-            (begun, said)
+            let mut target = None;
+            let outcomes = outcomes(|effects| {
+                target = requested(None).begin(THIS, GENERATION, transfer_target, effects);
+            });
+            (target, outcomes)
         };
         let accepted = Outcome::Accepted(GENERATION);
         assert_eq!(begin(Ok(NodeId(2))), (Some(NodeId(2)), vec![accepted]));
@@ -153,14 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn its_end_depends_on_who_leads() {
-        let end = |to, leader| said(|effects| asked_for(to).end(THIS, NodeId(leader), effects));
+    fn request_completes_only_if_requested_target_leads() {
+        let end = |to, leader| outcomes(|effects| requested(to).end(THIS, NodeId(leader), effects));
         assert_eq!(end(Some(2), 2), [Outcome::Completed]);
         assert_eq!(end(None, 3), [Outcome::Completed]);
         for (to, leader) in [(Some(2), 3), (Some(2), 1), (None, 1)] {
             assert!(refusal(&end(to, leader)).contains("another member was elected"));
         }
-        let failed = said(|effects| asked_for(None).fail(TransferRequest::NOT_TAKEN, effects));
+        let failed = outcomes(|effects| requested(None).fail(TransferRequest::NOT_TAKEN, effects));
         assert!(refusal(&failed).contains("did not take over in time"));
     }
 }

@@ -7,7 +7,7 @@ use crate::{Index, NodeId, StoreId};
 
 // The encoding versions differ only in the fields after the member details.
 const PLAIN: u8 = 1;
-const WITH_SUCCESSORS: u8 = 2;
+const WITH_EFFECTIVE_FROM: u8 = 2;
 const WITH_RETURNS: u8 = 3;
 const WITH_BOTH: u8 = 4;
 
@@ -25,7 +25,7 @@ impl Membership {
             self.all.infos.iter().filter(|known| known.returns).map(|known| known.node).collect();
         out.put_u8(match (self.effective_from, returning.is_empty()) {
             (None, true) => PLAIN,
-            (Some(_), true) => WITH_SUCCESSORS,
+            (Some(_), true) => WITH_EFFECTIVE_FROM,
             (None, false) => WITH_RETURNS,
             (Some(_), false) => WITH_BOTH,
         });
@@ -71,12 +71,12 @@ impl Membership {
             let address = str::from_utf8(address).map_err(|_| MembershipError("an address is no text"))?;
             membership = membership.with_address(node, address)?.with_store(node, store)?;
         }
-        if [WITH_SUCCESSORS, WITH_BOTH].contains(&version) {
+        if [WITH_EFFECTIVE_FROM, WITH_BOTH].contains(&version) {
             membership.effective_from = Some(Index(from.try_get_u64_le().map_err(cut)?));
         }
         if [WITH_RETURNS, WITH_BOTH].contains(&version) {
             for node in decode_set(from)? {
-                membership.describe(node, |info| info.returns = true)?;
+                membership.update_info(node, |info| info.returns = true)?;
             }
         }
         if !rest.is_empty() {

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::{Index, NodeId, StoreId, quorum};
 
-mod byte_form;
+mod encoding;
 
 /// The cluster configuration: voters and learners. Stored in [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in snapshots.
 ///
@@ -99,7 +99,7 @@ impl Membership {
         if address.len() > Self::ADDRESS_BYTES_MAX {
             return Err(MembershipError("an address is longer than 255 bytes"));
         }
-        self.describe(node, |info| info.address = address.into())?;
+        self.update_info(node, |info| info.address = address.into())?;
         Ok(self)
     }
 
@@ -116,7 +116,7 @@ impl Membership {
     /// # Errors
     /// Returns [`MembershipError`] if the node is no member.
     pub fn with_store(mut self, node: NodeId, store: StoreId) -> Result<Self, MembershipError> {
-        self.describe(node, |info| info.store = store)?;
+        self.update_info(node, |info| info.store = store)?;
         Ok(self)
     }
 
@@ -133,7 +133,7 @@ impl Membership {
         let mut changed =
             Self::new(others, self.all.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
         changed.effective_from = self.effective_from;
-        changed.describe(voter, |info| info.returns = true)?;
+        changed.update_info(voter, |info| info.returns = true)?;
         Ok(changed)
     }
 
@@ -142,7 +142,7 @@ impl Membership {
     pub fn with_member_info_of(mut self, other: &Self) -> Self {
         for known in &other.all.infos {
             // The error only means that the node is not a member here.
-            let _ = self.describe(known.node, |info| {
+            let _ = self.update_info(known.node, |info| {
                 if info.address.is_empty() {
                     info.address.clone_from(&known.address);
                 }
@@ -184,7 +184,7 @@ impl Membership {
         self.effective_from
     }
 
-    fn describe(
+    fn update_info(
         &mut self,
         node: NodeId,
         change: impl FnOnce(&mut MemberInfo),

@@ -7,7 +7,7 @@ fn ids(ids: &[u64]) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_joint_membership_needs_both_majorities() {
+fn joint_quorum_needs_both_majorities() {
     let joint = Membership::new(ids(&[4, 5, 6]), ids(&[1, 2, 3]), []).unwrap();
     assert!(!joint.quorum_holds(|node| node.0 >= 4));
     assert!(!joint.quorum_holds(|node| node.0 <= 3));
@@ -17,7 +17,7 @@ fn a_joint_membership_needs_both_majorities() {
 }
 
 #[test]
-fn a_learner_counts_in_no_quorum() {
+fn learner_counts_in_no_quorum() {
     let membership = Membership::new(ids(&[1, 2, 3]), [], ids(&[4, 5, 3])).unwrap();
     assert_eq!(membership.learners(), ids(&[4, 5]));
     assert!(!membership.quorum_holds(|node| node.0 >= 3));
@@ -25,7 +25,7 @@ fn a_learner_counts_in_no_quorum() {
 }
 
 #[test]
-fn the_byte_form_comes_back_and_damage_is_an_error() {
+fn encoding_round_trips_and_truncation_fails() {
     let membership = Membership::new(ids(&[1, 2, 1 << 40]), ids(&[7]), ids(&[9, 7])).unwrap();
     let membership = membership.with_address(NodeId(9), "host:1").unwrap();
     let membership = membership.with_store(NodeId(1), StoreId(1 << 100)).unwrap();
@@ -43,7 +43,7 @@ fn the_byte_form_comes_back_and_damage_is_an_error() {
 }
 
 #[test]
-fn what_is_known_of_a_member_is_taken_over_and_forgotten_with_it() {
+fn member_info_is_copied_only_for_remaining_members() {
     let (one, two, three) = (NodeId(1), NodeId(2), NodeId(3));
     let old = Membership::of_voters([one, two]).unwrap();
     let old = old.with_address(one, "a").unwrap().with_store(two, StoreId(7)).unwrap();
@@ -57,7 +57,7 @@ fn what_is_known_of_a_member_is_taken_over_and_forgotten_with_it() {
 }
 
 #[test]
-fn a_member_that_is_to_move_is_found_at_its_new_address_and_its_former_one_is_remembered() {
+fn moving_member_has_new_and_former_address() {
     let two = NodeId(2);
     let members = Membership::of_voters([NodeId(1), two]).unwrap().with_address(two, "a").unwrap();
     assert_eq!((members.address(two), members.moves_from(two)), (Some("a"), None));
@@ -71,7 +71,7 @@ fn a_member_that_is_to_move_is_found_at_its_new_address_and_its_former_one_is_re
 }
 
 #[test]
-fn one_member_too_many_is_an_error_and_not_a_smaller_cluster() {
+fn membership_beyond_members_max_is_rejected() {
     let most = Membership::MEMBERS_MAX as u64;
     assert!(Membership::of_voters((1..=most).map(NodeId)).is_ok());
     assert!(Membership::of_voters((0..=most).map(NodeId)).is_err());
@@ -79,7 +79,7 @@ fn one_member_too_many_is_an_error_and_not_a_smaller_cluster() {
 
 /// Outgoing voters decide the entries before the change takes effect. Until then they remain members with recorded stores.
 #[test]
-fn an_outgoing_voter_is_a_member_until_the_change_takes_effect() {
+fn outgoing_voter_is_member_until_change_takes_effect() {
     let old = Membership::of_voters(ids(&[1, 2])).unwrap();
     let old = old.with_store(NodeId(1), StoreId(7)).unwrap().with_store(NodeId(2), StoreId(8)).unwrap();
     let new = Membership::of_voters(ids(&[2, 3])).unwrap().with_effect_from(ids(&[1, 2]), Index(9)).unwrap();
@@ -92,7 +92,7 @@ fn an_outgoing_voter_is_a_member_until_the_change_takes_effect() {
 }
 
 #[test]
-fn a_voter_that_lost_its_disk_is_a_learner_that_returns_until_it_votes_again() {
+fn demoted_voter_is_marked_returning_until_promoted() {
     let two = NodeId(2);
     let before = Membership::new(ids(&[1, 2, 3]), [], ids(&[4])).unwrap().with_address(two, "b").unwrap();
     let without = before.clone().with_return_of(two).unwrap();

@@ -7,7 +7,7 @@ use crate::{
     Time,
 };
 
-macro_rules! shown {
+macro_rules! formats {
     ($($how:ident $type:ident($it:ident) $format:literal $($value:expr),+;)+) => {
         $(impl $how for $type {
             fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -18,7 +18,7 @@ macro_rules! shown {
     };
 }
 
-shown! {
+formats! {
     Display NodeId(node) "{}" node.0;
     Debug NodeId(node) "n{}" node.0;
     Display GroupId(group) "{}" group.0;

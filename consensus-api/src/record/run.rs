@@ -23,7 +23,7 @@ use crate::{Entry, EntryKind, Index, LogTime};
 pub use check::{Joint, check};
 
 /// The size of a delta record's header, in bytes.
-const NEXT_BYTES: usize = 12;
+const DELTA_HEADER_BYTES: usize = 12;
 
 const SHORTER: RecordError = RecordError::Run("are cut short");
 const LONGER: RecordError = RecordError::Run("have bytes left over behind them");
@@ -54,7 +54,7 @@ pub fn encode<'a>(
     super::encode(first, out);
     let (mut before, mut further, mut bytes) = (first, 0, first.record_len());
     while let Some(next) = behind.peek() {
-        bytes += NEXT_BYTES + next.body.len();
+        bytes += DELTA_HEADER_BYTES + next.body.len();
         let Some(head) = head(before, next).filter(|_| bytes <= bytes_max && further < u16::MAX) else {
             break;
         };
@@ -68,7 +68,7 @@ pub fn encode<'a>(
 
 /// Returns the delta header of `next` relative to `before`, or `None` if `next` cannot join the run.
 #[inline]
-fn head(before: &Entry, next: &Entry) -> Option<[u8; NEXT_BYTES]> {
+fn head(before: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
     let follows = before.index < next.index
         && before.index.next() == next.index
         && before.generation == next.generation
@@ -80,7 +80,7 @@ fn head(before: &Entry, next: &Entry) -> Option<[u8; NEXT_BYTES]> {
     if !follows {
         return None;
     }
-    let mut head = [0; NEXT_BYTES];
+    let mut head = [0; DELTA_HEADER_BYTES];
     let mut out = &mut head[..];
     out.put_u32_le(next.checksum);
     out.put_u16_le(next.body.len().try_into().ok()?);
@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
             return Err(MEMBERSHIP);
         }
         let bodies = &bytes[HEADER_BYTES..];
-        let bytes_min = first_bytes + usize::from(further) * NEXT_BYTES;
+        let bytes_min = first_bytes + usize::from(further) * DELTA_HEADER_BYTES;
         if bodies.len() < bytes_min {
             return Err(SHORTER);
         }
@@ -131,7 +131,7 @@ impl<'a> Run<'a> {
     /// Returns the size of all entries as separate records.
     pub fn record_bytes(&self) -> usize {
         let further = usize::from(self.further);
-        HEADER_BYTES * (further + 1) + self.bodies.len() - NEXT_BYTES * further
+        HEADER_BYTES * (further + 1) + self.bodies.len() - DELTA_HEADER_BYTES * further
     }
 
     /// Returns the first entry, with a copy of its body.
@@ -155,7 +155,7 @@ impl<'a> Run<'a> {
             if further > 0 {
                 let Some((head, behind)) = bodies.split_first_chunk() else { return Some(Err(SHORTER)) };
                 (further, bodies) = (further - 1, behind);
-                next = Some(behind_of(&entry, *head));
+                next = Some(decode_delta(&entry, *head));
             } else if !bodies.is_empty() {
                 return Some(Err(LONGER));
             }
@@ -166,7 +166,7 @@ impl<'a> Run<'a> {
 
 /// Decodes the delta header `head` relative to `before`. Returns the entry without its body, and the length of the body.
 #[inline]
-fn behind_of(before: &Entry, head: [u8; NEXT_BYTES]) -> (Entry, usize) {
+fn decode_delta(before: &Entry, head: [u8; DELTA_HEADER_BYTES]) -> (Entry, usize) {
     let mut from = &head[..];
     let checksum = from.get_u32_le();
     let bytes = usize::from(from.get_u16_le());

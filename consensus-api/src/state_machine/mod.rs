@@ -1,5 +1,7 @@
 //! The [`StateMachine`] trait, which every user implements for the replicated service, and [`Snapshot`].
 
+pub(crate) mod queryable;
+
 use std::io::{self, Read, Write};
 
 use thiserror::Error;

@@ -9,7 +9,7 @@ use thiserror::Error;
 /// The maximum length of a DNS host name, in bytes.
 const HOST_BYTES_MAX: usize = 253;
 /// The description of the expected format, for error messages.
-const FORM: &str = "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
+const EXPECTED_FORMAT: &str = "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
 
 /// The address of a listener: a host and a port. The host is a name or an IP address; parsing resolves nothing.
 ///
@@ -111,13 +111,15 @@ fn parse(text: &str) -> Result<(String, u16), String> {
     let bare = without_scheme(text)?;
     let bare = bare.strip_suffix('/').unwrap_or(bare);
     if bare.is_empty() {
-        return Err(format!("it is empty; {FORM}"));
+        return Err(format!("it is empty; {EXPECTED_FORMAT}"));
     }
-    if let Some(strange) = bare.chars().find(|c| !is_allowed(*c)) {
-        return Err(match strange {
-            ',' | ';' => format!("it looks like a list; give each address by itself, and {FORM}"),
-            '=' => format!("{strange:?} is not allowed in it; give the part behind it, and {FORM}"),
-            _ => format!("{strange:?} is not allowed in it; {FORM}"),
+    if let Some(invalid) = bare.chars().find(|c| !is_allowed(*c)) {
+        return Err(match invalid {
+            ',' | ';' => format!("it looks like a list; give each address by itself, and {EXPECTED_FORMAT}"),
+            '=' => {
+                format!("{invalid:?} is not allowed in it; give the part behind it, and {EXPECTED_FORMAT}")
+            }
+            _ => format!("{invalid:?} is not allowed in it; {EXPECTED_FORMAT}"),
         });
     }
     if let Some(inner) = bare.strip_prefix('[') {
@@ -142,14 +144,14 @@ fn parse(text: &str) -> Result<(String, u16), String> {
             return Err(if ipv6(bare).is_some() {
                 format!("an IPv6 address needs brackets, and a port behind them; write [{bare}]:PORT")
             } else {
-                format!("it has more than one colon; {FORM}")
+                format!("it has more than one colon; {EXPECTED_FORMAT}")
             });
         };
         let port = port_of(&format!("[{host}]"), port)?;
         return Ok((host, port));
     }
     if host.len() > HOST_BYTES_MAX {
-        return Err(format!("its host is longer than {HOST_BYTES_MAX} bytes; {FORM}"));
+        return Err(format!("its host is longer than {HOST_BYTES_MAX} bytes; {EXPECTED_FORMAT}"));
     }
     Ok((host.to_owned(), port_of(host, port)?))
 }
@@ -207,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usual_forms_are_accepted() {
+    fn parse_valid_address_succeeds() {
         for (written, meant) in [
             ("127.0.0.1:7000", "127.0.0.1:7000"),
             (" node_1.example:7000\n", "node_1.example:7000"),
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_address_is_refused_with_the_right_form() {
+    fn parse_invalid_address_reports_expected_format() {
         for (written, remedy) in [
             ("", "it is empty; write host:port"),
             ("tcp://", "it is empty; write host:port"),
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_known_as_such() {
+    fn ip_of_numeric_host_is_some() {
         let ip = |text: &str| text.parse::<Address>().unwrap().ip();
         assert_eq!(ip("127.0.0.1:1"), Some([127, 0, 0, 1].into()));
         assert_eq!(ip("[::1]:1"), Some(Ipv6Addr::LOCALHOST.into()));

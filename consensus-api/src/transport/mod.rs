@@ -1,5 +1,7 @@
 //! The [`Transport`] trait, which sends frames between members, and its events and errors.
 
+pub(crate) mod address;
+
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -9,7 +9,7 @@ use crate::strategies::{entries, many_ops};
 
 proptest! {
     #[test]
-    fn a_merged_batch_does_what_both_did(before in many_ops(12), a in many_ops(16), b in many_ops(16)) {
+    fn merged_batch_equals_sequential_writes(before in many_ops(12), a in many_ops(16), b in many_ops(16)) {
         let one_by_one = Model::of(before.iter().chain(&a).chain(&b));
         let mut merged = Batch::from_iter(a);
         merged.merge(Batch::from_iter(b));
@@ -17,7 +17,7 @@ proptest! {
     }
 
     #[test]
-    fn many_batches_merge_in_any_grouping(batches in prop::collection::vec(many_ops(6), 0..6)) {
+    fn merge_is_associative(batches in prop::collection::vec(many_ops(6), 0..6)) {
         let one_by_one = Model::of(batches.iter().flatten());
         let batches: Vec<Batch> = batches.into_iter().map(Batch::from_iter).collect();
         let merge = |mut a: Batch, b: Batch| { a.merge(b); a };
@@ -28,7 +28,7 @@ proptest! {
     }
 
     #[test]
-    fn a_batch_holds_one_hard_state_and_one_watermark_at_most(ops in many_ops(40)) {
+    fn batch_holds_at_most_1_hard_state_and_watermark(ops in many_ops(40)) {
         let batch = Batch::from_iter(ops);
         let count = |wanted: fn(&Op) -> bool| batch.ops().iter().filter(|op| wanted(op)).count();
         prop_assert!(count(|op| matches!(op, Op::HardState(_))) <= 1);
@@ -36,28 +36,28 @@ proptest! {
     }
 
     #[test]
-    fn the_bytes_of_a_batch_are_those_of_its_entries(entries in prop::collection::vec(entries(), 0..8)) {
+    fn entry_bytes_is_sum_of_record_lengths(entries in prop::collection::vec(entries(), 0..8)) {
         let batch = entries.iter().cloned().map(Op::Put).collect::<Batch>();
         prop_assert_eq!(batch.entry_bytes(), entries.iter().map(Entry::record_len).sum::<usize>());
     }
 }
 
 #[test]
-fn a_watermark_never_falls() {
+fn merge_keeps_highest_watermark() {
     let mut batch = Batch::from_iter([Op::Watermark(Index(9))]);
     batch.merge(Batch::from_iter([Op::Watermark(Index(4))]));
     assert_eq!(batch.ops(), [Op::Watermark(Index(9))]);
 }
 
 #[test]
-fn what_a_truncation_removes_is_not_written_first() {
+fn truncation_drops_earlier_puts_from_batch() {
     let put = |index| Op::Put(Entry::noop(Generation::new(1, NodeId(1)), Index(index)));
     let batch = Batch::from_iter([put(3), put(4), put(5), Op::TruncateFrom(Index(4)), put(4)]);
     assert_eq!(batch.ops(), [put(3), Op::TruncateFrom(Index(4)), put(4)]);
 }
 
 #[test]
-fn only_hints_are_lazy() {
+fn batch_is_lazy_only_with_watermarks() {
     assert!(Batch::new().is_lazy() && Batch::new().is_empty());
     let mut batch = Batch::from_iter([Op::Watermark(Index(1))]);
     assert!(batch.is_lazy() && !batch.is_empty());

@@ -11,7 +11,7 @@ fn hard_state(byte: u8) -> Op {
 proptest! {
     /// In `steps`, `true` queues a write and `false` takes the batch.
     #[test]
-    fn a_write_becomes_durable_with_the_batch_that_bears_its_number(steps in prop::collection::vec(any::<bool>(), 0..60)) {
+    fn write_returns_sequence_number_of_its_batch(steps in prop::collection::vec(any::<bool>(), 0..60)) {
         let mut effects = Effects::<()>::new();
         let (mut promised, mut last_taken) = (Vec::new(), WriteSeq(0));
         for write in steps {
@@ -32,7 +32,7 @@ proptest! {
 }
 
 #[test]
-fn the_first_write_is_number_one_and_nothing_is_number_zero() {
+fn first_write_has_sequence_number_1() {
     let mut effects = Effects::<()>::default();
     assert_eq!(effects.newest_write(), WriteSeq(0));
     assert_eq!(effects.take_batch(), None);
@@ -41,7 +41,7 @@ fn the_first_write_is_number_one_and_nothing_is_number_zero() {
 }
 
 #[test]
-fn clearing_keeps_the_count_of_writes_and_nothing_else() {
+fn clear_keeps_only_write_sequence_number() {
     let mut effects = Effects::new();
     effects.write(hard_state(1));
     effects.send(NodeId(2), After::Durable(WriteSeq(1)), "vote");
@@ -59,7 +59,7 @@ fn clearing_keeps_the_count_of_writes_and_nothing_else() {
 }
 
 #[test]
-fn commit_and_abort_only_grow_within_a_step() {
+fn commit_and_abort_below_never_decrease() {
     let mut effects = Effects::<()>::new();
     let generation = |round| Generation::new(round, NodeId(1));
     for step in [5, 3] {

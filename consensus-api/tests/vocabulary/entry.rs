@@ -25,14 +25,14 @@ fn commands(count: Range<usize>) -> impl Strategy<Value = Vec<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn commands_come_back_in_order(commands in commands(0..8)) {
+    fn commands_round_trip_in_order(commands in commands(0..8)) {
         let entry = entry_of(EntryKind::Commands, commands.len() as u32, body_of(&commands));
         let read: Result<Vec<Bytes>, _> = entry.commands().collect();
         prop_assert_eq!(read.expect("the body is whole"), commands);
     }
 
     #[test]
-    fn a_body_that_is_cut_says_how_many_are_missing_and_ends(commands in commands(1..8), cut in any::<prop::sample::Index>()) {
+    fn truncated_body_reports_missing_commands_and_ends(commands in commands(1..8), cut in any::<prop::sample::Index>()) {
         let body = body_of(&commands).freeze();
         let entry = entry_of(EntryKind::Commands, commands.len() as u32, body.slice(..cut.index(body.len())));
         let read: Vec<_> = entry.commands().collect();
@@ -43,21 +43,21 @@ proptest! {
     }
 
     #[test]
-    fn any_count_over_any_body_ends_with_at_most_one_error(count in any::<u32>(), body in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn random_body_yields_at_most_1_error(count in any::<u32>(), body in prop::collection::vec(any::<u8>(), 0..60)) {
         let read: Vec<_> = entry_of(EntryKind::Commands, count, body).commands().collect();
         prop_assert!(read.iter().filter(|command| command.is_err()).count() <= 1);
     }
 }
 
 #[test]
-fn other_kinds_carry_no_commands() {
+fn control_entries_have_no_commands() {
     for kind in [EntryKind::Noop, EntryKind::Membership, EntryKind::Digest] {
         assert_eq!(entry_of(kind, 1, body_of(&[b"x".to_vec()])).commands().count(), 0);
     }
 }
 
 #[test]
-fn commands_share_the_body() {
+fn commands_are_not_copied() {
     let body = body_of(&[b"first".to_vec(), b"second".to_vec()]).freeze();
     let entry = entry_of(EntryKind::Commands, 2, body.clone());
     let second = entry.commands().nth(1).expect("two commands").expect("a whole body");
@@ -65,7 +65,7 @@ fn commands_share_the_body() {
 }
 
 #[test]
-fn a_command_larger_than_any_body_is_refused_and_leaves_no_trace() {
+fn push_oversized_command_fails_and_leaves_body_unchanged() {
     let mut body = BytesMut::from(&b"before"[..]);
     let command = vec![0; BODY_BYTES_MAX - 3];
     let refused = RecordError::TooLarge { bytes: command.len(), bytes_max: BODY_BYTES_MAX };
@@ -74,7 +74,7 @@ fn a_command_larger_than_any_body_is_refused_and_leaves_no_trace() {
 }
 
 #[test]
-fn each_kind_has_its_number_and_no_other_number_has_a_kind() {
+fn entry_kind_from_u8_accepts_only_1_to_5() {
     for number in 0..=u8::MAX {
         assert_eq!(
             EntryKind::from_u8(number).map(|kind| kind as u8),

@@ -6,10 +6,10 @@ use testkit::conformance::Model;
 
 use crate::strategies::{INDEX_END, generations, indices, many_ops};
 
-fn outline_of<'a>(ops: impl IntoIterator<Item = &'a Op>) -> LogSummary {
-    let mut outline = LogSummary::default();
-    ops.into_iter().for_each(|op| outline.replay(op));
-    outline
+fn summary_of<'a>(ops: impl IntoIterator<Item = &'a Op>) -> LogSummary {
+    let mut summary = LogSummary::default();
+    ops.into_iter().for_each(|op| summary.replay(op));
+    summary
 }
 
 /// Computes the runs of a model log by iterating over its entries.
@@ -24,37 +24,37 @@ fn runs_of(log: &Model) -> Vec<Run> {
     runs
 }
 
-fn compare(outline: &LogSummary, log: &Model) -> Result<(), TestCaseError> {
+fn compare(summary: &LogSummary, log: &Model) -> Result<(), TestCaseError> {
     let entries: Vec<Entry> = log.entries.values().cloned().collect();
-    prop_assert_eq!(log.difference(outline, &entries), None);
-    prop_assert_eq!(outline.runs(), runs_of(log));
-    prop_assert_eq!(outline.last(), log.last());
+    prop_assert_eq!(log.difference(summary, &entries), None);
+    prop_assert_eq!(summary.runs(), runs_of(log));
+    prop_assert_eq!(summary.last(), log.last());
     let generation_at = |index| match log.entries.get(&index) {
         Some(entry) => Some(entry.generation),
         None => (index == log.compacted).then_some(log.compacted_generation),
     };
-    prop_assert_eq!(Some(outline.last_generation()), generation_at(log.last()));
+    prop_assert_eq!(Some(summary.last_generation()), generation_at(log.last()));
     for index in (0..=INDEX_END).map(Index) {
-        prop_assert_eq!(outline.generation_at(index), generation_at(index));
+        prop_assert_eq!(summary.generation_at(index), generation_at(index));
         let hole = (index.0..=INDEX_END).map(Index).find(|index| !log.entries.contains_key(index));
-        prop_assert_eq!(Some(outline.first_hole(index)), hole);
+        prop_assert_eq!(Some(summary.first_hole(index)), hole);
     }
     Ok(())
 }
 
 proptest! {
     #[test]
-    fn an_outline_is_the_shape_of_the_log(ops in many_ops(60)) {
-        let (mut outline, mut log) = (LogSummary::default(), Model::default());
+    fn summary_matches_model_after_each_op(ops in many_ops(60)) {
+        let (mut summary, mut log) = (LogSummary::default(), Model::default());
         for op in &ops {
-            outline.replay(op);
+            summary.replay(op);
             log.write(op);
-            compare(&outline, &log)?;
+            compare(&summary, &log)?;
         }
     }
 
     #[test]
-    fn two_ways_to_the_same_log_give_the_same_outline(ops in many_ops(40)) {
+    fn equal_logs_have_equal_summaries(ops in many_ops(40)) {
         let log = Model::of(&ops);
         let marks = [
             log.hard_state.clone().map(Op::HardState),
@@ -63,14 +63,14 @@ proptest! {
             Some(Op::Watermark(log.watermark)),
         ];
         let rewritten: Vec<Op> = marks.into_iter().flatten().chain(log.entries.into_values().map(Op::Put)).collect();
-        prop_assert_eq!(outline_of(&ops), outline_of(&rewritten));
+        prop_assert_eq!(summary_of(&ops), summary_of(&rewritten));
     }
 
     #[test]
-    fn a_run_put_at_once_is_its_entries_one_by_one(
+    fn put_run_equals_put_of_each_entry(
         ops in many_ops(40), first in indices(), count in 0..6_u64, generation in generations(),
     ) {
-        let mut at_once = outline_of(&ops);
+        let mut at_once = summary_of(&ops);
         let mut one_by_one = at_once.clone();
         let last = Index(first.0 + count);
         at_once.put_run(Run { first, last, generation });
@@ -88,29 +88,29 @@ fn run(round: u64, first: u64, last: u64) -> Run {
 }
 
 #[test]
-fn an_entry_over_the_middle_of_a_run_splits_it_and_its_twin_joins_it_again() {
-    let mut outline = outline_of(&[put(1, 1), put(1, 2), put(1, 3)]);
-    assert_eq!(outline.runs(), [run(1, 1, 3)]);
-    outline.replay(&put(2, 2));
-    assert_eq!(outline.runs(), [run(1, 1, 1), run(2, 2, 2), run(1, 3, 3)]);
-    outline.replay(&put(1, 2));
-    assert_eq!(outline.runs(), [run(1, 1, 3)]);
+fn overwrite_inside_run_splits_and_restoring_merges() {
+    let mut summary = summary_of(&[put(1, 1), put(1, 2), put(1, 3)]);
+    assert_eq!(summary.runs(), [run(1, 1, 3)]);
+    summary.replay(&put(2, 2));
+    assert_eq!(summary.runs(), [run(1, 1, 1), run(2, 2, 2), run(1, 3, 3)]);
+    summary.replay(&put(1, 2));
+    assert_eq!(summary.runs(), [run(1, 1, 3)]);
 }
 
 #[test]
-fn a_filled_hole_joins_both_sides() {
-    let mut outline = outline_of(&[put(1, 1), put(1, 3)]);
-    assert_eq!(outline.first_hole(Index(1)), Index(2));
-    outline.replay(&put(1, 2));
-    assert_eq!(outline.runs(), [run(1, 1, 3)]);
-    assert_eq!(outline.first_hole(Index(1)), Index(4));
+fn filled_hole_merges_adjacent_runs() {
+    let mut summary = summary_of(&[put(1, 1), put(1, 3)]);
+    assert_eq!(summary.first_hole(Index(1)), Index(2));
+    summary.replay(&put(1, 2));
+    assert_eq!(summary.runs(), [run(1, 1, 3)]);
+    assert_eq!(summary.first_hole(Index(1)), Index(4));
 }
 
 #[test]
-fn what_is_compacted_stays_compacted() {
+fn put_into_compacted_prefix_is_ignored() {
     let compact = |upto| Op::Compact { upto: Index(upto), generation: Generation::new(1, NodeId(1)) };
-    let outline = outline_of(&[put(1, 1), put(1, 2), compact(2), put(1, 1), compact(1)]);
-    assert_eq!((outline.compacted, outline.last()), (Index(2), Index(2)));
-    assert!(outline.runs().is_empty());
-    assert_eq!(outline.generation_at(Index(1)), None);
+    let summary = summary_of(&[put(1, 1), put(1, 2), compact(2), put(1, 1), compact(1)]);
+    assert_eq!((summary.compacted, summary.last()), (Index(2), Index(2)));
+    assert!(summary.runs().is_empty());
+    assert_eq!(summary.generation_at(Index(1)), None);
 }

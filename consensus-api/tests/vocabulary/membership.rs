@@ -39,7 +39,7 @@ fn more_than_half(of: &[NodeId], set: &Ids) -> bool {
 
 proptest! {
     #[test]
-    fn the_sets_are_sorted_and_disjoint_where_they_must_be(voters in ids(0..7), outgoing in ids(0..7), learners in ids(0..7)) {
+    fn new_sorts_sets_and_removes_voters_from_learners(voters in ids(0..7), outgoing in ids(0..7), learners in ids(0..7)) {
         let membership = new(voters.clone(), outgoing.clone(), learners.clone());
         let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<Ids>();
         let learn_only = set(&learners).into_iter().filter(|node| !voters.contains(node));
@@ -55,7 +55,7 @@ proptest! {
     }
 
     #[test]
-    fn a_quorum_is_more_than_half_of_each_voting_set(membership in memberships(), agree in ids(0..10)) {
+    fn quorum_is_majority_of_each_voter_set(membership in memberships(), agree in ids(0..10)) {
         let agree: Ids = agree.into_iter().collect();
         let old_agree = !membership.is_joint() || more_than_half(membership.outgoing(), &agree);
         let expected = old_agree && more_than_half(membership.voters(), &agree);
@@ -63,14 +63,14 @@ proptest! {
     }
 
     #[test]
-    fn a_quorum_has_reached_exactly_what_a_quorum_holds(membership in memberships(), reached in any::<[u8; 10]>()) {
+    fn quorum_reached_agrees_with_quorum_holds(membership in memberships(), reached in any::<[u8; 10]>()) {
         let of = |node: NodeId| reached[node.0 as usize];
         let by_hand = reached.iter().copied().filter(|&value| membership.quorum_holds(|node| of(node) >= value)).max();
         prop_assert_eq!(membership.quorum_reached(&mut Vec::new(), of), by_hand);
     }
 
     #[test]
-    fn quorums_before_during_and_after_a_change_share_a_node(old in ids(1..7), new in ids(1..7), agree in ids(0..10)) {
+    fn joint_quorum_intersects_old_and_new_quorums(old in ids(1..7), new in ids(1..7), agree in ids(0..10)) {
         let agree: Ids = agree.into_iter().collect();
         let joint = self::new(new.clone(), old.clone(), Vec::new());
         let (before, after) = (self::new(old, Vec::new(), Vec::new()), self::new(new, Vec::new(), Vec::new()));
@@ -81,12 +81,12 @@ proptest! {
     }
 
     #[test]
-    fn the_byte_form_comes_back(membership in memberships()) {
+    fn encoding_round_trips(membership in memberships()) {
         prop_assert_eq!(Membership::decode(&membership.encode()), Ok(membership));
     }
 
     #[test]
-    fn random_bytes_never_panic_and_decode_only_to_what_encodes_to_them(
+    fn decode_random_bytes_never_panics_and_is_canonical(
         counts in prop::collection::vec((0..4_u32, prop::collection::vec(0..4_u64, 0..4)), 0..4),
     ) {
         let bytes: Vec<u8> = [1].into_iter().chain(counts.iter().flat_map(|(count, nodes)| {
@@ -99,21 +99,21 @@ proptest! {
 }
 
 #[test]
-fn a_count_beyond_the_limit_is_refused_before_anything_is_allocated() {
+fn decode_excessive_count_fails_before_allocating() {
     let beyond = [&[1][..], &(Membership::MEMBERS_MAX as u32 + 1).to_le_bytes()].concat();
     let refused = Membership::decode(&beyond).expect_err("one too many");
     assert!(refused.to_string().starts_with("not a membership: it has too many members"));
 }
 
 #[test]
-fn left_over_bytes_are_refused() {
+fn decode_trailing_bytes_fails() {
     let longer = [&new(vec![NodeId(1)], Vec::new(), Vec::new()).encode()[..], &[0]].concat();
     assert!(Membership::decode(&longer).is_err());
 }
 
 /// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
-fn the_bytes_of_a_membership() {
+fn membership_encoding_matches_golden_bytes() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");
     let sets = [&[1, 2][..], &[1, 3], &[4]].map(|ids| ids.iter().copied().map(NodeId).collect::<Vec<_>>());
     let [voters, outgoing, learners] = sets;

@@ -31,23 +31,23 @@ fn encoded(value: &impl Payload) -> Bytes {
 
 proptest! {
     #[test]
-    fn typed_values_come_back(value in values()) {
+    fn serde_values_round_trip(value in values()) {
         prop_assert_eq!(Command::decode(encoded(&value)), Ok(value));
     }
 
     #[test]
-    fn missing_and_left_over_bytes_are_refused(value in values(), surplus in any::<u8>()) {
+    fn decode_missing_or_trailing_bytes_fails(value in values(), extra in any::<u8>()) {
         let bytes = encoded(&value);
         for have in 0..bytes.len() {
             prop_assert!(Command::decode(bytes.slice(..have)).is_err());
         }
-        let longer = [&bytes[..], &[surplus]].concat();
+        let longer = [&bytes[..], &[extra]].concat();
         let refused = Command::decode(longer.into()).expect_err("one byte too many");
         prop_assert_eq!(refused.to_string(), "1 bytes are left over");
     }
 
     #[test]
-    fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+    fn decode_random_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
         let bytes = Bytes::from(bytes);
         drop(Command::decode(bytes.clone()));
         drop(String::decode(bytes.clone()));
@@ -55,14 +55,14 @@ proptest! {
     }
 
     #[test]
-    fn a_value_is_appended_behind_what_is_there(value in values()) {
+    fn encode_appends_to_existing_bytes(value in values()) {
         let mut out = BytesMut::from(&b"head"[..]);
         value.encode(&mut out).expect("it has a byte form");
         prop_assert_eq!(out, [b"head", &encoded(&value)[..]].concat());
     }
 
     #[test]
-    fn a_snapshot_comes_back_and_damage_does_not(value in values()) {
+    fn serde_snapshot_round_trips_and_wrong_length_fails(value in values()) {
         let mut bytes = Vec::new();
         SerdeSnapshot(value.clone()).write_to(&mut bytes).expect("a vector takes all");
         prop_assert_eq!(SerdeSnapshot::<Command>::read_from(&mut &bytes[..]), Ok(value));
@@ -73,7 +73,7 @@ proptest! {
 }
 
 #[test]
-fn a_count_larger_than_the_bytes_is_refused() {
+fn decode_count_beyond_input_fails() {
     let claims_u64_max_elements = Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01");
     assert!(Vec::<u64>::decode(claims_u64_max_elements.clone()).is_err());
     assert!(String::decode(claims_u64_max_elements).is_err());
@@ -81,7 +81,7 @@ fn a_count_larger_than_the_bytes_is_refused() {
 
 /// The response to a tiny command may repeat a large value 1,000 times, on every replica.
 #[test]
-fn an_endless_value_is_refused_before_it_fills_the_memory() {
+fn encode_oversized_value_fails_at_limit() {
     let value = vec![Bytes::from(vec![7; 1 << 20]); 1000];
     let mut out = BytesMut::new();
     let refused = value.encode(&mut out).expect_err("a GiB");
@@ -109,7 +109,7 @@ enum Ambiguous {
 }
 
 #[test]
-fn what_cannot_be_read_back_is_refused_before_it_is_proposed() {
+fn encode_undecodable_value_fails() {
     for value in [Ambiguous::Number(5), Ambiguous::Text("five".to_owned())] {
         assert!(value.encode(&mut BytesMut::new()).is_err());
         let refused = value.into_bytes().expect_err("nobody could apply it").to_string();

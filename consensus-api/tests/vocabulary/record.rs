@@ -26,7 +26,7 @@ fn flipped(bytes: &[u8], bit: usize) -> Bytes {
 
 proptest! {
     #[test]
-    fn records_come_back_one_after_the_other(entries in prop::collection::vec(entries(), 0..5)) {
+    fn consecutive_records_round_trip(entries in prop::collection::vec(entries(), 0..5)) {
         let mut out = BytesMut::new();
         for entry in &entries {
             record::encode(entry, &mut out);
@@ -40,7 +40,7 @@ proptest! {
     }
 
     #[test]
-    fn every_truncation_is_detected_and_takes_nothing(entry in entries()) {
+    fn decode_truncated_record_fails_and_consumes_nothing(entry in entries()) {
         let whole = encoded(&entry).freeze();
         for have in 0..whole.len() {
             let need = if have < HEADER_BYTES { HEADER_BYTES } else { whole.len() };
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn every_flipped_bit_under_the_checksum_is_detected(entry in entries()) {
+    fn bit_flip_in_checksummed_bytes_is_detected(entry in entries()) {
         let whole = encoded(&entry);
         for bit in CHECKED_FROM * 8..whole.len() * 8 {
             let mut bytes = flipped(&whole, bit);
@@ -61,7 +61,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_of_length_or_checksum_is_detected_though_more_records_follow(entry in entries()) {
+    fn bit_flip_in_length_or_checksum_is_detected(entry in entries()) {
         let whole = encoded(&entry);
         for bit in 0..8 * 8 {
             let mut bytes = flipped(&whole.repeat(3), bit);
@@ -70,7 +70,7 @@ proptest! {
     }
 
     #[test]
-    fn a_new_stamp_leaves_the_checksum_true(entry in entries(), round in any::<u64>(), index in any::<u64>()) {
+    fn new_generation_and_index_keep_checksum_valid(entry in entries(), round in any::<u64>(), index in any::<u64>()) {
         let generation = Generation::new(round, entry.generation.node);
         let stamped = Entry { generation, index: Index(index), ..entry.clone() };
         prop_assert_eq!(record::checksum(&stamped), entry.checksum);
@@ -78,13 +78,13 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_never_panic_and_decode_only_to_what_encodes_to_them(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decode_random_bytes_never_panics_and_is_canonical(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         decode_and_compare(&bytes.into())?;
     }
 
     /// Random bytes almost never have a valid checksum, so this test computes the checksum to reach the later checks.
     #[test]
-    fn random_headers_with_a_true_checksum_never_panic(
+    fn decode_random_header_with_valid_checksum_never_panics(
         header in any::<[u8; HEADER_BYTES - CHECKED_FROM]>(),
         kind in 0..8_u8,
         body in prop::collection::vec(any::<u8>(), 0..40),
@@ -132,7 +132,7 @@ fn golden_entry() -> Entry {
 /// The encoding is on disk and on the wire. If this test fails, old logs are unreadable: raise the format version instead of updating the
 /// expected bytes.
 #[test]
-fn the_golden_image_of_a_record() {
+fn record_encoding_matches_golden_bytes() {
     let golden: [&[u8]; 12] = [
         b"\x0c\0\0\0",               // length of the body
         b"\x1b\x6c\x60\x73",         // checksum
@@ -154,7 +154,7 @@ fn the_golden_image_of_a_record() {
 }
 
 #[test]
-fn an_unknown_kind_is_named() {
+fn decode_unknown_kind_reports_kind() {
     for kind in [0, 6, 255] {
         let mut bytes = encoded(&golden_entry());
         bytes[CHECKED_FROM] = kind;
@@ -163,7 +163,7 @@ fn an_unknown_kind_is_named() {
 }
 
 #[test]
-fn fields_kept_for_later_are_refused_when_in_use() {
+fn decode_nonzero_reserved_field_fails() {
     for at in [CHECKED_FROM + 1, CHECKED_FROM + 2, CHECKED_FROM + 3] {
         let mut bytes = encoded(&golden_entry());
         bytes[at] = 1;
@@ -175,7 +175,7 @@ fn fields_kept_for_later_are_refused_when_in_use() {
 
 /// A reader that trusted the length in the header would allocate, or wait for, up to 4 GiB.
 #[test]
-fn a_length_beyond_the_limit_is_refused_from_the_header_alone() {
+fn decode_header_with_excessive_length_fails() {
     for bytes_stated in [BODY_BYTES_MAX + 1, u32::MAX as usize] {
         let mut bytes = encoded(&golden_entry());
         bytes[..4].copy_from_slice(&(bytes_stated as u32).to_le_bytes());
@@ -186,7 +186,7 @@ fn a_length_beyond_the_limit_is_refused_from_the_header_alone() {
 }
 
 #[test]
-fn the_largest_length_only_asks_for_more_bytes() {
+fn decode_with_maximum_length_reports_short() {
     let mut bytes = encoded(&golden_entry());
     bytes[..4].copy_from_slice(&(BODY_BYTES_MAX as u32).to_le_bytes());
     let (have, need) = (bytes.len(), HEADER_BYTES + BODY_BYTES_MAX);
@@ -194,7 +194,7 @@ fn the_largest_length_only_asks_for_more_bytes() {
 }
 
 #[test]
-fn a_decoded_body_shares_the_bytes_it_came_in() {
+fn decode_does_not_copy_body() {
     let mut bytes = encoded(&golden_entry()).freeze();
     let body_at = bytes[HEADER_BYTES..].as_ptr();
     let entry = record::decode(&mut bytes).expect("it is whole");

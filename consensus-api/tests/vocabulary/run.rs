@@ -26,7 +26,7 @@ fn decoded(bytes: &[u8], further: u16) -> Result<Vec<Entry>, RecordError> {
 }
 
 #[test]
-fn a_run_comes_back_as_far_as_it_may_go() {
+fn run_round_trips_up_to_byte_limit() {
     let entries = [entry(5, 20), entry(6, 0), entry(7, 300), entry(8, 1)];
     let (bytes, further) = encoded(&entries, usize::MAX);
     assert_eq!((bytes.len(), further), (HEADER_BYTES + 3 * 12 + 321, 3));
@@ -40,7 +40,7 @@ fn a_run_comes_back_as_far_as_it_may_go() {
 }
 
 #[test]
-fn no_damage_to_a_run_makes_other_entries_of_what_was_proposed() {
+fn bit_flip_in_run_never_changes_proposed_content() {
     let entries = [entry(5, 20), entry(6, 3)];
     let (bytes, further) = encoded(&entries, usize::MAX);
     let fixed = |entry: &Entry| (entry.checksum, entry.body.clone(), entry.proposal, entry.time);
@@ -58,7 +58,7 @@ fn no_damage_to_a_run_makes_other_entries_of_what_was_proposed() {
 }
 
 #[test]
-fn entries_are_checked_in_place_whether_or_not_they_can_be_read() {
+fn check_verifies_runs_even_of_unknown_kind() {
     let of = |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
     for entries in [of(1), of(63), of(64), of(200)] {
         let (mut bytes, further) = encoded(&entries, usize::MAX);
@@ -83,7 +83,7 @@ fn entries_are_checked_in_place_whether_or_not_they_can_be_read() {
 }
 
 #[test]
-fn a_run_that_is_not_as_long_as_it_says_is_refused_with_a_reason() {
+fn decode_malformed_run_reports_reason() {
     let (bytes, _) = encoded(&[entry(1, 20), entry(2, 20), entry(3, 20)], usize::MAX);
     let refused = |bytes: &[u8], further| decoded(bytes, further).unwrap_err().to_string();
     let (shorter, longer) = (

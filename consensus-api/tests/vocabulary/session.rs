@@ -20,7 +20,7 @@ fn op() -> impl Strategy<Value = SessionOp> {
 
 proptest! {
     #[test]
-    fn commands_in_sessions_come_back_out_of_their_entry(
+    fn session_commands_round_trip_through_entry(
         commands in prop::collection::vec((op(), prop::collection::vec(any::<u8>(), 0..40)), 0..20),
     ) {
         let mut body = BytesMut::new();
@@ -37,7 +37,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic_and_no_part_of_an_op_is_one(op in op(), cut in 0..SessionOp::BYTES_MAX, noise: Vec<u8>) {
+    fn decode_rejects_truncated_input_and_never_panics(op in op(), cut in 0..SessionOp::BYTES_MAX, noise: Vec<u8>) {
         let mut bytes = BytesMut::new();
         op.encode(&mut bytes);
         prop_assert!(bytes.len() <= SessionOp::BYTES_MAX);
@@ -49,7 +49,7 @@ proptest! {
 
 /// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
-fn the_bytes_of_what_sessions_say() {
+fn session_op_encoding_matches_golden_bytes() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");
     let session = SessionId { index: Index(0x11), offset: 0x22 };
     let ops = [

@@ -75,13 +75,13 @@ impl Wake for Wakes {
 }
 
 /// The storage under test, with its log and a counter of wake-ups.
-struct Bench {
+struct Fixture {
     log: Gated,
     storage: Simple<Gated>,
     wakes: Arc<Wakes>,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let log = Gated::default();
         Self { storage: Simple::new(log.clone()), log, wakes: Arc::default() }
@@ -118,91 +118,91 @@ fn disk_error() -> io::Result<()> {
 }
 
 #[test]
-fn writes_become_durable_in_order_one_at_a_time() {
-    let mut bench = Bench::new();
-    assert!(bench.poll().is_pending());
-    bench.submit(1);
-    assert!(bench.poll().is_pending());
-    assert_eq!(bench.log.started(), [batch(1)]);
-    bench.submit(4);
-    assert!(bench.poll().is_pending());
-    assert_eq!(bench.log.started(), [batch(1)], "the second write waits for the first");
-    bench.log.finish_write(Ok(()));
-    assert_eq!(durable(bench.poll()), 1);
-    assert!(bench.poll().is_pending());
-    assert_eq!(bench.log.started(), [batch(1), batch(4)]);
-    bench.log.finish_write(Ok(()));
-    assert_eq!(durable(bench.poll()), 4);
-    assert!(bench.poll().is_pending(), "there is no news");
+fn writes_run_sequentially_in_order() {
+    let mut fixture = Fixture::new();
+    assert!(fixture.poll().is_pending());
+    fixture.submit(1);
+    assert!(fixture.poll().is_pending());
+    assert_eq!(fixture.log.started(), [batch(1)]);
+    fixture.submit(4);
+    assert!(fixture.poll().is_pending());
+    assert_eq!(fixture.log.started(), [batch(1)], "the second write waits for the first");
+    fixture.log.finish_write(Ok(()));
+    assert_eq!(durable(fixture.poll()), 1);
+    assert!(fixture.poll().is_pending());
+    assert_eq!(fixture.log.started(), [batch(1), batch(4)]);
+    fixture.log.finish_write(Ok(()));
+    assert_eq!(durable(fixture.poll()), 4);
+    assert!(fixture.poll().is_pending(), "there is no news");
 }
 
 #[test]
-fn what_queues_behind_a_write_becomes_one_write() {
-    let mut bench = Bench::new();
-    bench.submit(1);
-    assert!(bench.poll().is_pending());
-    (2..=9).for_each(|seq| bench.submit(seq));
-    bench.log.finish_write(Ok(()));
-    assert_eq!(durable(bench.poll()), 1);
-    assert!(bench.poll().is_pending());
-    bench.log.finish_write(Ok(()));
-    assert_eq!(durable(bench.poll()), 9);
-    let started = bench.log.started();
+fn batches_queued_during_write_are_merged() {
+    let mut fixture = Fixture::new();
+    fixture.submit(1);
+    assert!(fixture.poll().is_pending());
+    (2..=9).for_each(|seq| fixture.submit(seq));
+    fixture.log.finish_write(Ok(()));
+    assert_eq!(durable(fixture.poll()), 1);
+    assert!(fixture.poll().is_pending());
+    fixture.log.finish_write(Ok(()));
+    assert_eq!(durable(fixture.poll()), 9);
+    let started = fixture.log.started();
     assert_eq!(started.len(), 2);
     assert_eq!(started[1], (2..=9).flat_map(|seq| batch(seq).into_ops()).collect());
 }
 
 #[test]
-fn a_submission_and_a_finished_write_wake_the_waiting_task() {
-    let mut bench = Bench::new();
-    assert!(bench.poll().is_pending());
-    bench.submit(1);
-    assert_eq!(bench.wakes(), 1, "there is something to write");
-    assert!(bench.poll().is_pending());
-    bench.log.finish_write(Ok(()));
-    assert_eq!(bench.wakes(), 1, "there is something to report");
-    assert_eq!(durable(bench.poll()), 1);
-    assert!(bench.poll().is_pending());
-    bench.submit(2);
-    assert_eq!(bench.wakes(), 1);
+fn submit_and_completed_write_wake_task() {
+    let mut fixture = Fixture::new();
+    assert!(fixture.poll().is_pending());
+    fixture.submit(1);
+    assert_eq!(fixture.wakes(), 1, "there is something to write");
+    assert!(fixture.poll().is_pending());
+    fixture.log.finish_write(Ok(()));
+    assert_eq!(fixture.wakes(), 1, "there is something to report");
+    assert_eq!(durable(fixture.poll()), 1);
+    assert!(fixture.poll().is_pending());
+    fixture.submit(2);
+    assert_eq!(fixture.wakes(), 1);
 }
 
 #[test]
-fn a_failed_write_is_reported_once_and_poisons_the_storage() {
-    let mut bench = Bench::new();
-    bench.submit(1);
-    assert!(bench.poll().is_pending());
-    bench.submit(2);
-    bench.log.finish_write(disk_error());
-    assert!(matches!(bench.poll(), Poll::Ready(Err(StorageError::Io { .. }))));
-    assert!(matches!(bench.poll(), Poll::Ready(Err(StorageError::Poisoned))));
-    assert!(matches!(bench.storage.submit(WriteSeq(3), batch(3)), Err(StorageError::Poisoned)));
-    assert!(matches!(bench.poll(), Poll::Ready(Err(StorageError::Poisoned))));
-    assert_eq!(bench.log.started(), [batch(1)], "nothing is written after a failure");
+fn failed_write_is_reported_once_and_poisons_storage() {
+    let mut fixture = Fixture::new();
+    fixture.submit(1);
+    assert!(fixture.poll().is_pending());
+    fixture.submit(2);
+    fixture.log.finish_write(disk_error());
+    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Io { .. }))));
+    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Poisoned))));
+    assert!(matches!(fixture.storage.submit(WriteSeq(3), batch(3)), Err(StorageError::Poisoned)));
+    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Poisoned))));
+    assert_eq!(fixture.log.started(), [batch(1)], "nothing is written after a failure");
 }
 
 #[test]
-fn a_full_disk_is_reported_as_such() {
-    let mut bench = Bench::new();
-    bench.submit(1);
-    assert!(bench.poll().is_pending());
-    bench.log.finish_write(Err(io::ErrorKind::StorageFull.into()));
-    assert!(matches!(bench.poll(), Poll::Ready(Err(StorageError::Full { .. }))));
+fn write_to_full_disk_reports_full() {
+    let mut fixture = Fixture::new();
+    fixture.submit(1);
+    assert!(fixture.poll().is_pending());
+    fixture.log.finish_write(Err(io::ErrorKind::StorageFull.into()));
+    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Full { .. }))));
 }
 
 #[test]
-fn reads_do_not_wait_for_the_write_under_way() {
-    let mut bench = Bench::new();
-    bench.submit(1);
-    assert!(bench.poll().is_pending());
-    let reader = bench.storage.reader().clone();
+fn read_during_write_does_not_wait() {
+    let mut fixture = Fixture::new();
+    fixture.submit(1);
+    assert!(fixture.poll().is_pending());
+    let reader = fixture.storage.reader().clone();
     let read = reader.read(Index(7)..Index(8), usize::MAX).now_or_never();
     let entries = read.expect("at once").expect("the log can be read");
     assert_eq!(entries, [Entry::noop(Generation::ZERO, Index(7))]);
 }
 
 #[test]
-fn a_storage_is_attached_before_it_is_read_and_not_after() {
+fn attach_after_reader_is_created_fails() {
     let identity = Identity {
         cluster: ClusterName::new("test").expect("a name"),
         node: NodeId(1),
@@ -210,21 +210,21 @@ fn a_storage_is_attached_before_it_is_read_and_not_after() {
         store: StoreId::default(),
         incarnation: Incarnation(1),
     };
-    let mut bench = Bench::new();
-    assert_eq!(bench.storage.attach(&identity).expect("a new log"), Recovered::default());
-    let reader = bench.storage.reader();
-    assert!(matches!(bench.storage.attach(&identity), Err(StorageError::Unsupported { .. })));
-    assert_eq!(bench.log.seen(|seen| seen.attached), 1);
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.storage.attach(&identity).expect("a new log"), Recovered::default());
+    let reader = fixture.storage.reader();
+    assert!(matches!(fixture.storage.attach(&identity), Err(StorageError::Unsupported { .. })));
+    assert_eq!(fixture.log.seen(|seen| seen.attached), 1);
     drop(reader);
 }
 
 #[test]
-fn hard_states_that_queue_become_the_newest_one() {
-    let mut bench = Bench::new();
+fn queued_hard_states_keep_only_newest() {
+    let mut fixture = Fixture::new();
     let hard_state = |byte: u8| Batch::from_iter([Op::HardState(Bytes::copy_from_slice(&[byte]))]);
     for byte in 1..=3 {
-        bench.storage.submit(WriteSeq(u64::from(byte)), hard_state(byte)).expect("not poisoned");
+        fixture.storage.submit(WriteSeq(u64::from(byte)), hard_state(byte)).expect("not poisoned");
     }
-    assert!(bench.poll().is_pending());
-    assert_eq!(bench.log.started(), [hard_state(3)]);
+    assert!(fixture.poll().is_pending());
+    assert_eq!(fixture.log.started(), [hard_state(3)]);
 }

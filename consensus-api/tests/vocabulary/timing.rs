@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_consensus_api::{ElectionTimers, Index, LogTime, NodeId, StartError, Time, Timing};
 
-fn complaint_about(timing: Timing) -> Option<&'static str> {
+fn invalid_field(timing: Timing) -> Option<&'static str> {
     match timing.check() {
         Ok(()) => None,
         Err(StartError::Options { field, .. }) => Some(field),
@@ -13,26 +13,23 @@ fn complaint_about(timing: Timing) -> Option<&'static str> {
 }
 
 #[test]
-fn each_relation_between_the_times_is_checked() {
+fn timing_check_names_invalid_field() {
     let default = Timing::default();
-    assert_eq!(complaint_about(default), None);
+    assert_eq!(invalid_field(default), None);
     let long = Duration::MAX;
-    assert_eq!(complaint_about(Timing { heartbeat: Duration::ZERO, ..default }), Some("heartbeat"));
-    assert_eq!(complaint_about(Timing { heartbeat: long, ..default }), Some("election_timeout_min"));
-    assert_eq!(
-        complaint_about(Timing { election_timeout_min: long, ..default }),
-        Some("election_timeout_max")
-    );
+    assert_eq!(invalid_field(Timing { heartbeat: Duration::ZERO, ..default }), Some("heartbeat"));
+    assert_eq!(invalid_field(Timing { heartbeat: long, ..default }), Some("election_timeout_min"));
+    assert_eq!(invalid_field(Timing { election_timeout_min: long, ..default }), Some("election_timeout_max"));
     let (just, short) = (Duration::from_millis(200), Duration::from_nanos(199_999_999));
-    assert_eq!(complaint_about(Timing { election_timeout_min: just, ..default }), None);
+    assert_eq!(invalid_field(Timing { election_timeout_min: just, ..default }), None);
     assert_eq!(
-        complaint_about(Timing { election_timeout_min: short, ..default }),
+        invalid_field(Timing { election_timeout_min: short, ..default }),
         Some("election_timeout_min")
     );
 }
 
 #[test]
-fn a_member_that_starts_again_votes_once_no_lease_depends_on_it() {
+fn restarted_member_with_leases_delays_voting() {
     let (timing, now) = (Timing::default(), Time(7_000_000_000));
     let lease_end = now + timing.election_timeout_min;
     for (has_leases, is_only_voter, votes_from) in
@@ -46,7 +43,7 @@ fn a_member_that_starts_again_votes_once_no_lease_depends_on_it() {
 }
 
 #[test]
-fn time_stops_at_its_ends() {
+fn time_arithmetic_saturates() {
     assert_eq!(Time::MAX + Duration::from_secs(1), Time::MAX);
     assert_eq!(Time::ZERO + Duration::MAX, Time::MAX);
     assert_eq!(Time(5) - Duration::MAX, Time::ZERO);
@@ -56,7 +53,7 @@ fn time_stops_at_its_ends() {
 }
 
 #[test]
-fn an_index_stops_at_its_ends() {
+fn index_arithmetic_saturates() {
     assert_eq!(Index::ZERO.prev(), Index::ZERO);
     assert_eq!(Index(u64::MAX).next(), Index(u64::MAX));
     assert_eq!(Index(u64::MAX - 1).plus(7), Index(u64::MAX));

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, EntryKind, Membership, NodeId, Role, StoreId, Time};
-use quorate_raft::Options;
+use quorate_raft::RaftConfig;
 use testkit::protocol::{timing, voters};
 
 use crate::Cluster;
 use crate::election::{nodes, vote_request};
-use crate::packets::{inject, is_append, is_order};
+use crate::packets::{inject, is_append, is_timeout_now};
 
 const LONG: Duration = Duration::from_secs(3);
 
@@ -28,7 +28,7 @@ fn grown(voters: u64, joining: u64) -> Cluster {
 
 /// Thesis, chapter 4: from one member to three to five and back, while entries are committed.
 #[test]
-fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
+fn cluster_grows_from_1_to_5_and_shrinks_under_load() {
     let mut cluster = grown(1, 4);
     for ids in [&[1, 2, 3][..], &[1, 2, 3, 4, 5], &[1, 3, 5], &[1]] {
         let change = cluster.change(1, ids, &[]);
@@ -52,8 +52,8 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
 
 /// A learner that responds but does not catch up fails the change only after `catch_up_timeout`.
 #[test]
-fn a_learner_that_answers_has_as_long_as_the_option_says() {
-    let options = Options::default().catch_up_timeout(Duration::from_secs(60));
+fn stalled_learner_fails_change_after_catch_up_timeout() {
+    let options = RaftConfig::default().catch_up_timeout(Duration::from_secs(60));
     let mut cluster = Cluster::with_options(voters([1]), options, 1);
     cluster.join(2);
     cluster.elect(1);
@@ -68,7 +68,7 @@ fn a_learner_that_answers_has_as_long_as_the_option_says() {
 /// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader must not change the membership before its first commit. An earlier leader's
 /// change is void once its entry is overwritten.
 #[test]
-fn no_change_before_the_first_commit_of_the_term() {
+fn change_before_first_commit_of_term_is_rejected() {
     let mut cluster = Cluster::new(4);
     cluster.join(5);
     cluster.elect(1);
@@ -99,7 +99,7 @@ fn no_change_before_the_first_commit_of_the_term() {
 /// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the change without counting itself,
 /// transfers leadership, and sends nothing more.
 #[test]
-fn a_leader_that_removes_itself_hands_over_and_never_leads_again() {
+fn leader_removing_itself_transfers_and_never_leads_again() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[2, 3], &[]);
     let before: Vec<Time> = cluster.ids().into_iter().map(|id| cluster.member(id).now).collect();
@@ -117,15 +117,15 @@ fn a_leader_that_removes_itself_hands_over_and_never_leads_again() {
 
 /// A removed leader steps down even if its leadership transfer fails.
 #[test]
-fn a_removed_leader_without_a_successor_steps_down() {
+fn removed_leader_with_failed_transfer_steps_down() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[2, 3], &[]);
     // All transfer requests are lost.
     for _ in 0..100 {
         cluster.pass(Duration::from_millis(20));
-        cluster.take(is_order);
+        cluster.take(is_timeout_now);
         cluster.settle();
-        cluster.take(is_order);
+        cluster.take(is_timeout_now);
     }
     assert!(cluster.is_completed(1, change));
     cluster.run(LONG);
@@ -134,7 +134,7 @@ fn a_removed_leader_without_a_successor_steps_down() {
 
 /// hashicorp/raft#477, #526, jraft 1.2.4: a member that was removed during a partition comes back, with its old term or a higher term.
 #[test]
-fn a_removed_member_that_returns_disturbs_no_leader() {
+fn removed_member_reconnecting_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run_without(LONG, &[3]);
@@ -151,7 +151,7 @@ fn a_removed_member_that_returns_disturbs_no_leader() {
 
 /// A member loses its disk, and is removed and added again while the leader still has its old match index.
 #[test]
-fn a_member_added_again_on_an_empty_disk_is_sent_everything() {
+fn member_readded_with_empty_disk_receives_whole_log() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 5);
     cluster.crash(3);
@@ -167,7 +167,7 @@ fn a_member_added_again_on_an_empty_disk_is_sent_everything() {
 
 /// A member that receives its own removal stops campaigning.
 #[test]
-fn a_removed_member_that_listens_learns_of_it() {
+fn removed_member_learns_of_removal_and_stops_campaigning() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run(LONG);
@@ -183,7 +183,7 @@ fn a_removed_member_that_listens_learns_of_it() {
 
 /// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is left exactly once.
 #[test]
-fn a_joint_membership_is_left_exactly_once_across_leaders() {
+fn joint_membership_across_leaders_is_left_exactly_once() {
     for stop_after in 0..8 {
         let mut cluster = grown(3, 2);
         cluster.change(1, &[1, 4, 5], &[]);
@@ -208,7 +208,7 @@ fn a_joint_membership_is_left_exactly_once_across_leaders() {
 /// Thesis, section 4.2.2: only removed members hold the final membership entry, so their logs are longer than the logs of all remaining
 /// voters. A removed member must therefore be elected.
 #[test]
-fn a_member_that_an_uncommitted_membership_removes_may_still_lead() {
+fn member_removed_by_uncommitted_entry_can_be_elected() {
     let mut cluster = grown(3, 1);
     cluster.change(1, &[2, 4], &[]);
     while !cluster.engine(1).membership().is_joint() {
@@ -229,7 +229,7 @@ fn a_member_that_an_uncommitted_membership_removes_may_still_lead() {
 
 /// raft-rs#416, etcd e515a67: a member that restarts from a snapshot in the middle of a change completes it.
 #[test]
-fn a_change_continues_from_a_snapshot_taken_in_its_middle() {
+fn change_resumes_from_snapshot_with_joint_membership() {
     let joint = Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3])).expect("a few");
     let mut cluster = Cluster::founded(joint.clone(), 1);
     for id in 1..=3 {
@@ -249,7 +249,7 @@ fn a_change_continues_from_a_snapshot_taken_in_its_middle() {
 
 /// Permanent learners are added in one step, and a voter may become one.
 #[test]
-fn learners_come_and_go_in_one_step_and_voters_become_learners() {
+fn learner_is_added_in_1_entry_and_roles_can_change() {
     let mut cluster = grown(3, 1);
     let before = cluster.last(1);
     let added = cluster.change(1, &[1, 2, 3], &[4]);
@@ -268,7 +268,7 @@ fn learners_come_and_go_in_one_step_and_voters_become_learners() {
 
 /// Addresses and stores follow their members through changes. Changing only an address or store needs no joint membership.
 #[test]
-fn the_membership_holds_addresses_and_stores() {
+fn addresses_and_stores_follow_members_through_changes() {
     let mut cluster = grown(3, 1);
     let described = cluster.founders.clone().with_address(NodeId(2), "b:1").expect("a member");
     let described = described.with_store(NodeId(3), StoreId(9)).expect("a member");
@@ -288,7 +288,7 @@ fn the_membership_holds_addresses_and_stores() {
 
 /// A learner that needs a snapshot receives the snapshot before it is promoted.
 #[test]
-fn a_learner_catches_up_by_a_snapshot() {
+fn learner_behind_compaction_catches_up_by_snapshot() {
     let mut cluster = grown(1, 1);
     cluster.write_many(1, 50);
     cluster.snapshot(1, 0);
@@ -305,7 +305,7 @@ fn a_learner_catches_up_by_a_snapshot() {
 
 /// raft-rs#363: a pending read completes as soon as a smaller quorum suffices.
 #[test]
-fn a_read_that_waits_while_the_quorum_shrinks_is_answered() {
+fn pending_read_completes_when_quorum_shrinks() {
     let mut cluster = Cluster::led(4);
     cluster.read(1, 1);
     cluster.drop_all();
@@ -320,7 +320,7 @@ fn a_read_that_waits_while_the_quorum_shrinks_is_answered() {
 
 /// A node that waits to be added neither bootstraps nor campaigns.
 #[test]
-fn a_member_that_waits_to_be_added_is_silent() {
+fn joining_node_never_campaigns() {
     let mut cluster = Cluster::new(1);
     cluster.join(2);
     assert_eq!((cluster.role(2), cluster.engine(2).deadline()), (Role::Learner, Time::MAX));

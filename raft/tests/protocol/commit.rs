@@ -11,7 +11,7 @@ use crate::packets::{append, inject, is_append};
 
 /// Thesis, figure 3.7; logcabin#44: an entry of an earlier term on a majority is not committed by counting.
 #[test]
-fn an_entry_of_an_earlier_term_is_committed_only_along_with_one_of_the_leaders_own() {
+fn earlier_term_entry_commits_only_with_current_term_entry() {
     let mut cluster = Cluster::new(5);
     give_log(&mut cluster, 1, 0, 3, &[1, 2]);
     give_log(&mut cluster, 2, 0, 3, &[1, 2]);
@@ -46,7 +46,7 @@ fn an_entry_of_an_earlier_term_is_committed_only_along_with_one_of_the_leaders_o
 
 /// MicroRaft e34e831 and others: the median of four is not a majority.
 #[test]
-fn four_members_commit_with_three() {
+fn commit_with_4_voters_needs_3() {
     let mut cluster = Cluster::led(4);
     cluster.write_without(1, 1, &[3, 4]);
     assert_eq!(cluster.commit(1), 1);
@@ -56,7 +56,7 @@ fn four_members_commit_with_three() {
 
 /// NuRaft#57: a follower commits only entries that are known to match the leader's log.
 #[test]
-fn a_stale_tail_is_not_committed_by_an_empty_message() {
+fn stale_suffix_is_not_committed_by_empty_append() {
     let mut cluster = Cluster::new(3);
     give_log(&mut cluster, 3, 0, 2, &[1, 1, 1, 2, 2, 2, 2, 2, 2]);
     let generation = Generation::new(3, NodeId(1));
@@ -73,7 +73,7 @@ fn a_stale_tail_is_not_committed_by_an_empty_message() {
 
 /// An acknowledgement covers only the entries that were sent, not later entries in the follower's log.
 #[test]
-fn an_acknowledgement_never_covers_a_tail_that_was_not_sent() {
+fn acknowledgement_excludes_entries_that_were_not_sent() {
     let mut cluster = Cluster::new(3);
     give_log(&mut cluster, 3, 0, 2, &[1, 1, 2, 2, 2]);
     inject(&mut cluster, 1, 3, 3, append(1, leader_of(1), 1), &[Entry::noop(leader_of(1), Index(2))]);
@@ -85,7 +85,7 @@ fn an_acknowledgement_never_covers_a_tail_that_was_not_sent() {
 
 /// The leader sends a new commit index at once, with the next entries or else in a message of its own.
 #[test]
-fn the_others_hear_of_a_commit_without_waiting_for_a_heartbeat() {
+fn commit_index_reaches_followers_before_next_heartbeat() {
     let mut cluster = Cluster::led(3);
     cluster.write(1);
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [2, 2, 2]);
@@ -93,10 +93,10 @@ fn the_others_hear_of_a_commit_without_waiting_for_a_heartbeat() {
 
 /// A correct leader never contradicts a committed entry, so the engine reports a fatal error and appends nothing.
 #[test]
-fn a_leader_that_contradicts_a_committed_entry_is_fatal() {
+fn append_conflicting_with_committed_entry_is_fatal() {
     let mut cluster = Cluster::led(3);
-    let stranger = Generation::new(9, NodeId(2));
-    inject(&mut cluster, 2, 3, 9, append(0, Generation::ZERO, 1), &[Entry::noop(stranger, Index(1))]);
+    let conflicting = Generation::new(9, NodeId(2));
+    inject(&mut cluster, 2, 3, 9, append(0, Generation::ZERO, 1), &[Entry::noop(conflicting, Index(1))]);
     let fatal = cluster.member(3).fatal.clone().expect("it reports why");
     assert!(fatal.contains("another entry 1 than the one committed here"), "{fatal}");
     assert_eq!(cluster.rounds(3), [1]);

@@ -25,7 +25,7 @@ pub(crate) fn granted(cluster: &mut Cluster, from: u64) -> bool {
 }
 
 #[test]
-fn a_cluster_of_one_leads_at_once() {
+fn sole_voter_is_elected_immediately() {
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
     assert_eq!(cluster.member(1).now, Time(1_000_000_000), "there is no other voter to wait for");
@@ -36,7 +36,7 @@ fn a_cluster_of_one_leads_at_once() {
 
 /// Thesis, section 3.4: randomized timeouts resolve split votes, and the elected leader is stable.
 #[test]
-fn of_five_members_exactly_one_comes_to_lead_and_stays() {
+fn election_with_5_voters_yields_stable_leader() {
     let mut cluster = Cluster::new(5);
     cluster.run(Duration::from_secs(8));
     let leader = cluster.leader().expect("someone leads");
@@ -50,7 +50,7 @@ fn of_five_members_exactly_one_comes_to_lead_and_stays() {
 
 /// etcd#8243: a granted pre-vote must carry the requested term, or the grant of a voter in an earlier term is ignored.
 #[test]
-fn a_voter_left_behind_in_an_earlier_term_still_helps_to_elect() {
+fn voter_in_earlier_term_grants_valid_pre_vote() {
     let mut cluster = Cluster::new(3);
     give_log(&mut cluster, 1, 0, 5, &[1, 5]);
     give_log(&mut cluster, 2, 0, 5, &[1, 5]);
@@ -62,7 +62,7 @@ fn a_voter_left_behind_in_an_earlier_term_still_helps_to_elect() {
 
 /// etcd#8501: the member with the longer log learns the later term from a rejection. The member with the shorter log never wins.
 #[test]
-fn a_long_log_in_an_early_term_and_a_short_log_in_a_late_one_elect_a_leader() {
+fn longer_log_in_earlier_term_wins_election() {
     let mut cluster = Cluster::new(3);
     give_log(&mut cluster, 1, 0, 9, &[1]);
     give_log(&mut cluster, 3, 0, 1, &[1, 1, 1]);
@@ -74,7 +74,7 @@ fn a_long_log_in_an_early_term_and_a_short_log_in_a_late_one_elect_a_leader() {
 
 /// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so 2 simultaneous pre-candidates do not block each other.
 #[test]
-fn two_followers_that_lose_their_leader_at_once_elect_one_of_themselves() {
+fn simultaneous_pre_candidates_elect_leader() {
     let mut cluster = Cluster::led(3);
     cluster.fire(2);
     cluster.fire(3);
@@ -84,7 +84,7 @@ fn two_followers_that_lose_their_leader_at_once_elect_one_of_themselves() {
 
 /// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a rejected vote resets the election timeout.
 #[test]
-fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
+fn rejected_vote_requests_do_not_reset_election_timer() {
     let mut cluster = Cluster::led(5); // with 3 members, node 2 would campaign at once (see the next test)
     cluster.write(1);
     cluster.crash(1);
@@ -105,7 +105,7 @@ fn a_flood_of_hopeless_requests_does_not_delay_the_next_election() {
 
 /// Under load, a follower's log is usually behind, so only the other follower can succeed the leader.
 #[test]
-fn the_only_follower_that_can_win_runs_as_soon_as_the_other_has_asked() {
+fn only_electable_follower_campaigns_after_peer_pre_vote() {
     for is_leader_silent in [false, true] {
         let mut cluster = Cluster::led(3);
         cluster.write_without(1, 1, &[3]);
@@ -122,7 +122,7 @@ fn the_only_follower_that_can_win_runs_as_soon_as_the_other_has_asked() {
 
 /// redpanda#30817: a rejected append still resets the election timer.
 #[test]
-fn a_follower_far_behind_under_a_live_leader_holds_no_elections() {
+fn follower_rejecting_appends_does_not_campaign() {
     let mut cluster = Cluster::led(3);
     let append = append(100, Generation::new(1, NodeId(1)), 100);
     for _ in 0..20 {
@@ -135,7 +135,7 @@ fn a_follower_far_behind_under_a_live_leader_holds_no_elections() {
 
 /// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3: messages from a non-member are ignored while the leader is live.
 #[test]
-fn an_unknown_node_with_a_high_term_disturbs_no_leader() {
+fn unknown_node_with_high_term_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
     for to in 1..=3 {
         inject(&mut cluster, 9, to, 50, vote_request(true, 99, 49), &[]);
@@ -149,7 +149,7 @@ fn an_unknown_node_with_a_high_term_disturbs_no_leader() {
 
 /// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of choosing a leader.
 #[test]
-fn a_second_leader_in_the_same_term_is_fatal_and_no_panic() {
+fn second_leader_in_same_term_is_fatal_without_panic() {
     let mut cluster = Cluster::led(3);
     for to in 1..=2 {
         assert_eq!(cluster.member(to).fatal, None);
@@ -161,7 +161,7 @@ fn a_second_leader_in_the_same_term_is_fatal_and_no_panic() {
 
 /// hashicorp/raft#94: terms are compared before indices.
 #[test]
-fn a_vote_goes_to_logs_at_least_as_new() {
+fn vote_is_granted_only_to_up_to_date_log() {
     // The voter's log ends with entry 5 of term 3.
     let cases = [
         ((3, 5), true),
@@ -188,7 +188,7 @@ fn a_vote_goes_to_logs_at_least_as_new() {
 
 /// hashicorp/raft#50: members that are given equal seeds still draw different timeouts.
 #[test]
-fn equal_seeds_do_not_make_equal_timeouts() {
+fn equal_seeds_give_different_timeouts() {
     let cluster = Cluster::founded(voters(1..=20), 0);
     let mut deadlines: Vec<Time> =
         cluster.ids().into_iter().map(|id| cluster.engine(id).deadline()).collect();
@@ -202,7 +202,7 @@ fn equal_seeds_do_not_make_equal_timeouts() {
 
 /// MicroRaft e34e831: the term never wraps around.
 #[test]
-fn a_term_at_the_largest_number_stops_the_engine_and_never_wraps() {
+fn term_overflow_stops_engine() {
     let mut cluster = Cluster::new(3);
     let mut image = Image::default();
     image.write([hard_state(u64::MAX, None)].into_iter().collect());
@@ -216,7 +216,7 @@ fn a_term_at_the_largest_number_stops_the_engine_and_never_wraps() {
 
 /// CCF#8094: a candidate that steps down within its term has still voted in that term.
 #[test]
-fn a_candidate_that_steps_down_keeps_its_vote() {
+fn candidate_stepping_down_keeps_its_vote() {
     let mut cluster = Cluster::new(3);
     cluster.fire(1);
     cluster.deliver_only(|packet| packet.from == 1);
@@ -232,7 +232,7 @@ fn a_candidate_that_steps_down_keeps_its_vote() {
 
 /// Duplicated votes of a member count once.
 #[test]
-fn a_vote_that_arrives_twice_counts_once() {
+fn duplicated_vote_counts_once() {
     let mut cluster = Cluster::new(5);
     cluster.fire(1);
     for _ in 0..3 {
@@ -251,7 +251,7 @@ fn a_vote_that_arrives_twice_counts_once() {
 
 /// The first early election may fail because the members are not connected yet.
 #[test]
-fn a_member_that_reaches_others_only_later_asks_for_votes_then() {
+fn member_connected_late_campaigns_early() {
     let mut cluster = Cluster::new(3);
     cluster.run_without(timing().heartbeat * 3, &[1, 2, 3]);
     assert_eq!(cluster.leader(), None);
@@ -262,7 +262,7 @@ fn a_member_that_reaches_others_only_later_asks_for_votes_then() {
 
 /// A restarted follower that reaches the other follower before the leader does not depose the leader.
 #[test]
-fn a_follower_that_starts_again_disturbs_no_leader() {
+fn restarted_follower_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
     let leader = cluster.leader().expect("someone leads");
     let (term, follower) = (cluster.round(leader), leader % 3 + 1);

@@ -9,25 +9,25 @@ use testkit::protocol::{timing, voters};
 
 use crate::Cluster;
 use crate::election::{granted, vote_request};
-use crate::packets::{OfRaft, Packet, inject, is_order};
+use crate::packets::{Packet, RaftSubject, inject, is_timeout_now};
 
 /// Returns a cluster of `count` voters with leases for a clock drift of 10 %. Node 1 is leader, and all followers have just responded.
 fn leased(count: u64, seed: u64) -> Cluster {
-    let mut cluster = Cluster::with_options(voters(1..=count), OfRaft::with_leases(100_000), seed);
+    let mut cluster = Cluster::with_options(voters(1..=count), RaftSubject::with_leases(100_000), seed);
     cluster.elect(1);
     cluster
 }
 
 /// raft-rs#234, tikv#1593, etcd#12704: a transfer request may arrive at any later time, and its election ignores leases.
 #[test]
-fn a_leader_that_began_to_hand_over_holds_no_lease_any_more() {
+fn leader_after_starting_transfer_has_no_lease() {
     let mut cluster = leased(3, 1);
     let transfer = cluster.transfer(1, Some(3));
-    let orders = cluster.take(is_order);
+    let timeout_nows = cluster.take(is_timeout_now);
     cluster.run_without(2 * timing().election_timeout_min, &[3]);
     assert!(cluster.refusal(1, transfer).contains("did not take over"));
     cluster.drop_all();
-    orders.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
     cluster.settle_without(&[1]);
     assert_eq!((cluster.role(1), cluster.role(3)), (Role::Leader, Role::Leader));
     cluster.write_without(3, 1, &[1]);
@@ -35,7 +35,7 @@ fn a_leader_that_began_to_hand_over_holds_no_lease_any_more() {
 }
 
 #[test]
-fn a_new_leader_holds_no_lease_before_its_first_commit() {
+fn leader_before_first_commit_has_no_lease() {
     let mut cluster = leased(3, 1);
     for id in 2..=3 {
         cluster.advance(id, 2 * timing().election_timeout_max);
@@ -53,7 +53,7 @@ fn a_new_leader_holds_no_lease_before_its_first_commit() {
 
 /// A restarted voter does not remember which lease it supported, so it waits before it votes for any candidate.
 #[test]
-fn a_voter_that_restarted_gives_no_vote_for_an_election_timeout() {
+fn restarted_voter_withholds_vote_for_election_timeout() {
     let mut cluster = leased(3, 1);
     cluster.restart(2);
     for pre in [true, false] {
@@ -69,7 +69,7 @@ fn a_voter_that_restarted_gives_no_vote_for_an_election_timeout() {
 
 /// Learners do not count towards the quorum of a lease.
 #[test]
-fn learners_renew_no_lease() {
+fn learners_do_not_renew_lease() {
     let mut cluster = leased(3, 1);
     cluster.join(4);
     cluster.change(1, &[1, 2, 3], &[4]);
@@ -80,7 +80,7 @@ fn learners_renew_no_lease() {
 }
 
 #[test]
-fn a_cluster_of_one_is_its_own_lease() {
+fn sole_voter_has_lease() {
     let mut cluster = leased(1, 1);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
 }
@@ -92,7 +92,7 @@ fn is_pre_vote(packet: &Packet) -> bool {
 /// Nodes 2 and 3 lose contact with the leader and send each other pre-votes. Node 3 campaigns, and rejects the pre-vote of node 2 with its
 /// later term. By the time the rejection arrives, node 2 has leader contact again and has renewed the leader's lease.
 #[test]
-fn a_refusal_of_a_later_term_ends_no_lease() {
+fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
     let mut tried = 0;
     for seed in 0..20 {
         let mut cluster = leased(3, seed);
@@ -142,7 +142,7 @@ fn a_refusal_of_a_later_term_ends_no_lease() {
 
 /// Node 1 of 2 removes itself, and never learns that the removal is committed. From then on, node 2 alone is a quorum.
 #[test]
-fn a_lone_voter_that_starts_waits_for_the_lease_of_a_removed_leader() {
+fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     let mut cluster = leased(2, 1);
     cluster.run(timing().heartbeat * 2);
     cluster.change(1, &[2], &[]);

@@ -20,15 +20,15 @@ fn membership_entry(generation: Generation, index: u64, membership: &Membership)
 }
 
 /// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted `membership`.
-fn log_with(membership: &Membership, term: u64, founders: &Membership) -> Image {
-    let mut image = log_of(0, term, &[1], founders);
+fn log_with(membership: &Membership, term: u64, initial_members: &Membership) -> Image {
+    let mut image = log_of(0, term, &[1], initial_members);
     image.write([Op::Put(membership_entry(leader_of(1), 2, membership))].into_iter().collect());
     image
 }
 
 /// etcd#10998: a learner that has not received its promotion yet is already a voter for the members that have.
 #[test]
-fn a_learner_that_is_asked_for_its_vote_gives_it() {
+fn learner_asked_for_vote_grants_it() {
     let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few members");
     let mut cluster = Cluster::founded(membership, 1);
     assert_eq!(cluster.role(3), Role::Learner);
@@ -40,7 +40,7 @@ fn a_learner_that_is_asked_for_its_vote_gives_it() {
 
 /// hashicorp/raft#308, #483: learners count in no quorum, whether for elections, commits or reads.
 #[test]
-fn learners_neither_elect_nor_commit_nor_confirm_reads_nor_campaign() {
+fn learners_count_in_no_quorum_and_never_campaign() {
     let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("a few members");
     let mut cluster = Cluster::founded(membership, 1);
     assert_eq!(cluster.engine(4).deadline(), Time::MAX, "a learner never campaigns");
@@ -58,7 +58,7 @@ fn learners_neither_elect_nor_commit_nor_confirm_reads_nor_campaign() {
 
 /// NuRaft#67; thesis, section 4.1: a membership is active as soon as it is appended.
 #[test]
-fn a_candidate_counts_votes_by_the_uncommitted_membership_it_holds() {
+fn candidate_counts_votes_by_uncommitted_membership() {
     let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
     let mut cluster = Cluster::new(3);
     cluster.add(1, log_with(&grown, 1, &voters(1..=3)));
@@ -77,7 +77,7 @@ fn a_candidate_counts_votes_by_the_uncommitted_membership_it_holds() {
 
 /// Thesis, section 4.3: under a joint membership both majorities must agree.
 #[test]
-fn a_joint_membership_elects_and_commits_by_both_majorities() {
+fn joint_membership_needs_both_majorities_to_elect_and_commit() {
     let joint = Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("a few members");
     let mut cluster = Cluster::founded(joint, 1);
     cluster.fire(1);
@@ -96,7 +96,7 @@ fn a_joint_membership_elects_and_commits_by_both_majorities() {
 
 /// Thesis, section 4.1: truncating a membership entry restores the previous membership.
 #[test]
-fn an_uncommitted_membership_that_is_truncated_is_in_force_no_longer() {
+fn truncated_membership_is_rolled_back() {
     let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
     let mut cluster = Cluster::new(3);
     cluster.add(3, log_with(&grown, 1, &voters(1..=3)));
@@ -109,7 +109,7 @@ fn an_uncommitted_membership_that_is_truncated_is_in_force_no_longer() {
 
 /// raft-rs#226: a member does not campaign while a committed membership is not applied.
 #[test]
-fn no_node_campaigns_before_a_committed_membership_is_applied() {
+fn member_with_unapplied_membership_does_not_campaign() {
     let mut cluster = Cluster::new(3);
     cluster.applying = false;
     let generation = Generation::new(1, NodeId(1));
@@ -129,7 +129,7 @@ fn no_node_campaigns_before_a_committed_membership_is_applied() {
 /// openraft#1796, etcd#12359: some members have long logs with a joint membership in early terms, and the other members have short logs in
 /// late terms.
 #[test]
-fn cohorts_that_differ_in_terms_logs_and_membership_converge_on_a_leader() {
+fn divergent_terms_logs_and_memberships_elect_leader() {
     let old = voters(1..=6);
     let joint = Membership::new(nodes(1..=5), nodes(1..=6), []).expect("a few members");
     for seed in 1..=5 {

@@ -38,7 +38,7 @@ const GOLDEN: [&str; 9] = [
 ];
 
 #[test]
-fn the_bytes_of_protocol_version_1() {
+fn message_encoding_matches_golden_bytes() {
     are_held(&one_of_each(), &GOLDEN);
     are_told_from_others(&one_of_each());
 }

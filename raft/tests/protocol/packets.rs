@@ -1,7 +1,7 @@
 //! Builders and predicates for Raft messages in flight.
 
 use consensus_api::{Entry, Generation, Index, ReadRound};
-use quorate_raft::{Body, Candidacy, Message, Options, Raft, Term};
+use quorate_raft::{Body, Candidacy, Message, Raft, RaftConfig, Term};
 use testkit::protocol::laws::{Kind, Subject};
 
 use crate::Cluster;
@@ -9,13 +9,13 @@ use crate::Cluster;
 pub(crate) type Packet = testkit::protocol::Packet<Message>;
 
 /// The adapter that runs the shared tests of leader-based engines on Raft.
-pub(crate) struct OfRaft;
+pub(crate) struct RaftSubject;
 
-impl Subject for OfRaft {
+impl Subject for RaftSubject {
     type Engine = Raft;
 
-    fn with_leases(drift_ppm_max: u32) -> Options {
-        Options::default().lease_drift_ppm_max(Some(drift_ppm_max))
+    fn with_leases(drift_ppm_max: u32) -> RaftConfig {
+        RaftConfig::default().lease_drift_ppm_max(Some(drift_ppm_max))
     }
 
     fn kind(message: &Message) -> Kind {
@@ -52,7 +52,7 @@ pub(crate) fn is_heartbeat(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Heartbeat { .. })
 }
 
-pub(crate) fn is_order(packet: &Packet) -> bool {
+pub(crate) fn is_timeout_now(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::TimeoutNow)
 }
 

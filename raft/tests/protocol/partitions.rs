@@ -9,7 +9,7 @@ use crate::Cluster;
 /// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is behind. With 3 members, the hub votes for
 /// the remaining member. With 5, only the hub reaches a quorum but gets no votes, so there is no leader until another link is restored.
 #[test]
-fn a_hub_that_lacks_the_newest_entries_cannot_lead_and_others_need_a_quorum() {
+fn constrained_election_never_elects_stale_hub() {
     for count in [3, 5] {
         for mut cluster in Cluster::many(count) {
             cluster.elect(2);
@@ -33,10 +33,10 @@ fn a_hub_that_lacks_the_newest_entries_cannot_lead_and_others_need_a_quorum() {
 
 /// A learner that kept its unresponsive leader would never report that it was removed, nor contact another member.
 #[test]
-fn a_learner_notices_that_its_leader_is_silent() {
+fn learner_partitioned_from_leader_reports_no_leader() {
     let voters = [1, 2, 3].map(NodeId);
-    let founders = Membership::new(voters, [], [NodeId(4)]).expect("a few members");
-    let mut cluster = Cluster::founded(founders, 1);
+    let initial_members = Membership::new(voters, [], [NodeId(4)]).expect("a few members");
+    let mut cluster = Cluster::founded(initial_members, 1);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
     assert_eq!(cluster.engine(4).standing().leader, Some(NodeId(1)));

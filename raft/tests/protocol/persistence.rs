@@ -12,16 +12,17 @@ use crate::Cluster;
 use crate::logs::{give_log, hard_state, leader_of, log_of};
 use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
 
-const ASK: Body = Body::RequestVote { candidacy: Candidacy::Open, last: Index(0), last_term: Term(0) };
+const VOTE_REQUEST: Body =
+    Body::RequestVote { candidacy: Candidacy::Open, last: Index(0), last_term: Term(0) };
 
 /// jraft#1241, jraft#1243: a vote is sent only once it is durable.
 #[test]
-fn a_vote_that_is_not_durable_is_never_heard_of() {
+fn vote_is_not_sent_before_durable() {
     let mut cluster = Cluster::new(3);
-    inject(&mut cluster, 2, 1, 1, ASK, &[]);
+    inject(&mut cluster, 2, 1, 1, VOTE_REQUEST, &[]);
     assert!(cluster.packets.is_empty());
     cluster.restart(1);
-    inject(&mut cluster, 3, 1, 1, ASK, &[]);
+    inject(&mut cluster, 3, 1, 1, VOTE_REQUEST, &[]);
     cluster.complete_writes(1);
     let votes = cluster.take(is_granted_vote);
     assert_eq!(votes.len(), 1, "the lost vote was never sent");
@@ -30,24 +31,24 @@ fn a_vote_that_is_not_durable_is_never_heard_of() {
 
 /// hashicorp/raft#661: term and vote are a single write, so a crash cannot separate them.
 #[test]
-fn a_vote_survives_a_crash_together_with_its_term() {
+fn vote_and_term_survive_crash_together() {
     let mut cluster = Cluster::new(3);
-    inject(&mut cluster, 2, 1, 7, ASK, &[]);
+    inject(&mut cluster, 2, 1, 7, VOTE_REQUEST, &[]);
     assert!(cluster.complete_write(1), "the first write is the only one");
     assert!(!cluster.complete_write(1));
     assert_eq!(cluster.take(is_granted_vote).len(), 1);
     cluster.restart(1);
     assert_eq!(cluster.round(1), 7);
-    inject(&mut cluster, 3, 1, 7, ASK, &[]);
+    inject(&mut cluster, 3, 1, 7, VOTE_REQUEST, &[]);
     cluster.complete_writes(1);
     assert!(cluster.take(is_granted_vote).is_empty(), "no second vote in the term");
-    inject(&mut cluster, 2, 1, 7, ASK, &[]);
+    inject(&mut cluster, 2, 1, 7, VOTE_REQUEST, &[]);
     assert_eq!(cluster.take(is_granted_vote).len(), 1, "the same answer to the same candidate");
 }
 
 /// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is durable.
 #[test]
-fn no_request_for_votes_leaves_before_the_own_vote_is_durable() {
+fn vote_request_is_not_sent_before_own_vote_is_durable() {
     let mut cluster = Cluster::new(3);
     cluster.fire(1);
     cluster.deliver_only(|packet| packet.from == 1);
@@ -67,7 +68,7 @@ fn no_request_for_votes_leaves_before_the_own_vote_is_durable() {
 
 /// raft-java#57: a member never starts the same term twice.
 #[test]
-fn a_term_begun_by_a_timeout_survives_a_restart() {
+fn term_started_by_timeout_survives_restart() {
     let mut cluster = Cluster::new(3);
     cluster.fire(1);
     cluster.deliver_only(|_| true);
@@ -80,7 +81,7 @@ fn a_term_begun_by_a_timeout_survives_a_restart() {
 
 /// Patterns of Distributed Systems, "Write-Ahead Log": a follower appends in memory, and responds once the entry is durable.
 #[test]
-fn entries_are_acknowledged_once_they_are_durable() {
+fn entries_are_acknowledged_only_when_durable() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.deliver_only(is_append);
@@ -93,7 +94,7 @@ fn entries_are_acknowledged_once_they_are_durable() {
 
 /// An acknowledgement is dropped if the term changes while it waits for the disk, because the acknowledged entries may be replaced.
 #[test]
-fn an_acknowledgement_of_an_earlier_term_never_leaves() {
+fn pending_acknowledgement_is_dropped_on_term_change() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.deliver_only(is_append);
@@ -105,7 +106,7 @@ fn an_acknowledgement_of_an_earlier_term_never_leaves() {
 
 /// etcd#14370: a leader counts itself only up to its durable index, even if it is the only voter.
 #[test]
-fn a_cluster_of_one_commits_nothing_before_its_disk_has_it() {
+fn sole_voter_commits_only_durable_entries() {
     let mut cluster = Cluster::led(1);
     let proposal = cluster.propose(1);
     assert_eq!(cluster.commit(1), 1);
@@ -121,7 +122,7 @@ fn a_cluster_of_one_commits_nothing_before_its_disk_has_it() {
 
 /// Thesis, section 10.2.1: the followers alone can form the quorum.
 #[test]
-fn an_entry_may_be_committed_before_the_leaders_own_disk_has_it() {
+fn follower_quorum_commits_before_leader_write() {
     let mut cluster = Cluster::led(3);
     cluster.hung.insert(1);
     cluster.write(1);
@@ -135,7 +136,7 @@ fn an_entry_may_be_committed_before_the_leaders_own_disk_has_it() {
 /// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in order. Only the last write is for the
 /// entry that the log still holds.
 #[test]
-fn late_completions_of_replaced_writes_prove_nothing() {
+fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     let mut cluster = Cluster::new(7);
     give_log(&mut cluster, 1, 10, 1, &[1]);
     let noop = |term: u64| Entry::noop(Generation::new(term, NodeId(term + 1)), Index(12));
@@ -159,7 +160,7 @@ fn late_completions_of_replaced_writes_prove_nothing() {
 
 /// tikv#10078: the persisted commit index could be ahead of the entries. Recovery caps the watermark at the last index.
 #[test]
-fn a_watermark_beyond_the_log_is_no_commit_index() {
+fn watermark_beyond_log_is_capped_on_recovery() {
     let mut cluster = Cluster::new(3);
     let mut image = log_of(10, 1, &[1, 1], &cluster.founders);
     image.write([Op::Watermark(Index(99))].into_iter().collect());
@@ -171,7 +172,7 @@ fn a_watermark_beyond_the_log_is_no_commit_index() {
 
 /// The watermark is piggybacked on other writes at intervals, and is never written before its entries.
 #[test]
-fn a_restart_starts_from_a_recent_watermark() {
+fn restart_recovers_recent_commit_index() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 200);
     for id in 1..=3 {
@@ -182,7 +183,7 @@ fn a_restart_starts_from_a_recent_watermark() {
 
 /// redpanda#3003, RATIS-2154: a deposed leader's proposal either commits or fails. The entry that replaces it must not complete it.
 #[test]
-fn a_proposal_that_was_replaced_is_settled_as_lost() {
+fn overwritten_proposal_is_aborted() {
     let mut cluster = Cluster::led(3);
     let proposal = cluster.propose(1);
     let generation = Generation::new(1, NodeId(1));
@@ -201,7 +202,7 @@ fn a_proposal_that_was_replaced_is_settled_as_lost() {
 
 /// Recovery rejects a log with holes, with decreasing terms, or with a term beyond the current term.
 #[test]
-fn a_log_that_no_raft_wrote_is_refused_with_a_reason() {
+fn recover_invalid_log_fails_with_reason() {
     let cluster = Cluster::new(3);
     let sound = log_of(0, 3, &[1, 2, 3], &cluster.founders);
     let cut = |ops: Vec<Op>| {
@@ -217,9 +218,9 @@ fn a_log_that_no_raft_wrote_is_refused_with_a_reason() {
         (cut(vec![Op::HardState(Bytes::from_static(b"??"))]), "term and vote cannot be read"),
         (cut(vec![Op::Compact { upto: Index(2), generation: leader_of(2) }]), "are compacted"),
     ];
-    let recover = |outline: &LogSummary| Raft::recover(cluster.setup(1), outline);
-    for (outline, problem) in cases {
-        let StartError::Log { problem: found, .. } = recover(&outline).expect_err(problem) else {
+    let recover = |summary: &LogSummary| Raft::recover(cluster.setup(1), summary);
+    for (summary, problem) in cases {
+        let StartError::Log { problem: found, .. } = recover(&summary).expect_err(problem) else {
             panic!("another error than that {problem}");
         };
         assert!(found.contains(problem), "{found}");
@@ -230,7 +231,7 @@ fn a_log_that_no_raft_wrote_is_refused_with_a_reason() {
 
 /// The same state, event and seed give the same effects. Time and random state do not affect the fingerprint.
 #[test]
-fn an_engine_is_a_function_of_its_inputs() {
+fn step_with_equal_inputs_gives_equal_effects() {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let fingerprint = |raft: &Raft| {
         let mut hasher = DefaultHasher::new();

@@ -8,24 +8,24 @@ use quorate_raft::Body;
 use crate::Cluster;
 use crate::packets::{Packet, is_heartbeat};
 
-fn is_answer_to_heartbeat(packet: &Packet) -> bool {
+fn is_heartbeat_response(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Heard { .. })
 }
 
 #[test]
-fn a_leader_answers_a_read_after_one_round_and_without_the_disk() {
+fn read_completes_after_1_round_without_disk() {
     let mut cluster = Cluster::led(3);
     cluster.hung.extend([1, 2, 3]);
     cluster.read(1, 1);
     assert_eq!(cluster.answer(1, 1), None);
     cluster.deliver_only(is_heartbeat);
-    cluster.deliver_only(is_answer_to_heartbeat);
+    cluster.deliver_only(is_heartbeat_response);
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
 }
 
 /// jraft#1109: after a restart, a sole voter serves reads as soon as its first entry is durable, and they cover its earlier commits.
 #[test]
-fn a_cluster_of_one_answers_at_once_also_after_a_restart() {
+fn sole_voter_serves_reads_before_and_after_restart() {
     let mut cluster = Cluster::led(1);
     cluster.write(1);
     cluster.read(1, 1);
@@ -41,12 +41,12 @@ fn a_cluster_of_one_answers_at_once_also_after_a_restart() {
 
 /// etcd-io/raft#397, etcd#20418: responses to earlier messages do not confirm a later read.
 #[test]
-fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
+fn stale_heartbeat_responses_do_not_confirm_later_read() {
     let mut cluster = Cluster::led(3);
     cluster.read(1, 1);
     cluster.deliver_only(is_heartbeat);
-    let answers = cluster.take(is_answer_to_heartbeat);
-    assert_eq!(answers.len(), 2);
+    let responses = cluster.take(is_heartbeat_response);
+    assert_eq!(responses.len(), 2);
     // Meanwhile the other members elect node 2, which commits a write.
     cluster.campaign(2);
     cluster.settle_without(&[1]);
@@ -55,7 +55,7 @@ fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
     // The deposed leader starts another read. Then duplicates of the old responses arrive.
     cluster.read(1, 2);
     for _ in 0..3 {
-        answers.iter().for_each(|packet| cluster.deliver(packet));
+        responses.iter().for_each(|packet| cluster.deliver(packet));
     }
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)), "this one began before anything else was committed");
     assert_eq!(cluster.answer(1, 2), None);
@@ -65,7 +65,7 @@ fn answers_that_were_on_their_way_before_a_read_began_do_not_confirm_it() {
 
 /// The next heartbeat replaces a lost read round. Appends and their acknowledgements confirm reads too.
 #[test]
-fn a_read_whose_messages_are_lost_is_answered_with_the_next_heartbeat() {
+fn read_with_lost_round_completes_after_next_heartbeat() {
     let mut cluster = Cluster::led(3);
     cluster.read(1, 1);
     cluster.drop_all();
@@ -79,7 +79,7 @@ fn a_read_whose_messages_are_lost_is_answered_with_the_next_heartbeat() {
 }
 
 #[test]
-fn a_leader_that_is_deposed_refuses_the_reads_it_holds() {
+fn deposed_leader_rejects_pending_reads() {
     let mut cluster = Cluster::led(3);
     cluster.read(1, 1);
     cluster.drop_all();
@@ -91,7 +91,7 @@ fn a_leader_that_is_deposed_refuses_the_reads_it_holds() {
 
 /// Under write load, read rounds are piggybacked on appends and their acknowledgements.
 #[test]
-fn reads_cost_no_message_while_entries_flow() {
+fn reads_under_write_load_send_no_heartbeats() {
     let mut cluster = Cluster::led(3);
     let mut heartbeats = 0;
     cluster.propose(1);
@@ -107,7 +107,7 @@ fn reads_cost_no_message_while_entries_flow() {
 
 /// A read that waits to be piggybacked gets its own round once no more entries are sent.
 #[test]
-fn reads_that_waited_for_entries_go_by_themselves_when_there_are_none() {
+fn read_completes_without_further_appends_or_timer() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.read(1, 1);

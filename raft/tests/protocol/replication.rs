@@ -26,12 +26,12 @@ fn limited(count: u64, limits: FlowLimits) -> Cluster {
     cluster
 }
 
-fn is_refusal(packet: &Packet) -> bool {
+fn is_rejection(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Rejected { .. })
 }
 
 #[test]
-fn only_a_leader_takes_proposals() {
+fn proposal_is_accepted_only_by_leader() {
     let mut cluster = Cluster::led(3);
     let proposal = cluster.propose(2);
     assert_eq!(cluster.member(2).proposals, [(proposal, Outcome::Refused(Refusal::NotLeader))]);
@@ -42,7 +42,7 @@ fn only_a_leader_takes_proposals() {
 
 /// Appends are pipelined. While the window is full, entries accumulate, and the next frame carries all of them.
 #[test]
-fn entries_gather_while_the_window_is_full() {
+fn entries_are_batched_while_window_is_full() {
     let mut cluster = limited(3, limits(2, 1 << 20));
     cluster.propose_many(1, 10);
     let frames = cluster.take(|packet| packet.to == 2);
@@ -55,7 +55,7 @@ fn entries_gather_while_the_window_is_full() {
 }
 
 #[test]
-fn the_window_is_limited_in_bytes_and_a_large_entry_still_goes() {
+fn window_limits_bytes_but_allows_oversized_entry() {
     let record = Cluster::new(1).entry(1).record_len();
     let mut cluster = limited(2, limits(100, record * 3));
     cluster.propose_many(1, 10);
@@ -68,7 +68,7 @@ fn the_window_is_limited_in_bytes_and_a_large_entry_still_goes() {
 
 /// etcd e419ba5: switching between probing and replicating does not leak bytes in flight.
 #[test]
-fn the_window_is_empty_after_a_thousand_turns_of_probing_and_streaming() {
+fn window_leaks_no_bytes_across_probe_and_replicate() {
     let mut cluster = limited(2, limits(4, 1 << 20));
     for _ in 0..1000 {
         cluster.propose_many(1, 2);
@@ -85,7 +85,7 @@ fn the_window_is_empty_after_a_thousand_turns_of_probing_and_streaming() {
 /// Head-of-line blocking behind large entries would cause elections. Heartbeats therefore use their own lane, and wait for neither the
 /// window nor the disk.
 #[test]
-fn heartbeats_never_wait_behind_entries() {
+fn heartbeats_bypass_full_window_and_disk_reads() {
     let mut cluster = limited(3, limits(1, 1));
     cluster.propose_many(1, 2);
     assert!(cluster.take(is_append).iter().all(|packet| packet.message.lane() == Lane::Data));
@@ -102,7 +102,7 @@ fn heartbeats_never_wait_behind_entries() {
 
 /// Entries that must be read from disk are requested again once they are loaded, with 1 request at a time.
 #[test]
-fn entries_that_are_on_disk_only_go_out_once_they_are_loaded() {
+fn uncached_entries_are_sent_once_loaded() {
     let mut cluster = Cluster::led(2);
     cluster.slow_readers.insert(1);
     cluster.propose_many(1, 5);
@@ -118,7 +118,7 @@ fn entries_that_are_on_disk_only_go_out_once_they_are_loaded() {
 
 /// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also holds with 1 entry per message.
 #[test]
-fn a_conflicting_tail_costs_one_refusal_per_term() {
+fn conflicting_suffix_costs_1_rejection_per_term() {
     let mut cluster = Cluster::new(3);
     cluster.limits.frame_bytes_max = 1;
     let long: Vec<u64> = [1].into_iter().chain([2; 40]).chain([4; 40]).chain([6; 40]).collect();
@@ -128,17 +128,17 @@ fn a_conflicting_tail_costs_one_refusal_per_term() {
     give_log(&mut cluster, 3, 0, 6, &conflicting);
     cluster.member_mut(2).now = cluster.engine(1).deadline();
     cluster.fire(1);
-    let mut refusals = 0;
+    let mut rejections = 0;
     while !cluster.packets.is_empty() {
-        refusals += cluster.turn().iter().filter(|packet| is_refusal(packet)).count();
+        rejections += cluster.turn().iter().filter(|packet| is_rejection(packet)).count();
     }
-    assert!(refusals <= 3, "{refusals} refusals");
+    assert!(rejections <= 3, "{rejections} refusals");
     assert_eq!(cluster.rounds(3), cluster.rounds(1));
 }
 
 /// A delayed append must not truncate the entries of newer appends.
 #[test]
-fn a_message_that_arrives_again_or_late_truncates_nothing() {
+fn duplicated_or_delayed_append_truncates_nothing() {
     let mut cluster = Cluster::led(3);
     cluster.propose_many(1, 3);
     let frames = cluster.take(|packet| packet.to == 2 && is_append(packet));
@@ -152,7 +152,7 @@ fn a_message_that_arrives_again_or_late_truncates_nothing() {
 
 /// hashicorp/raft#695: a heartbeat between any 2 steps of replication does not affect the logs.
 #[test]
-fn heartbeats_between_all_steps_of_replication_do_no_harm() {
+fn interleaved_heartbeats_do_not_affect_replication() {
     let mut cluster = Cluster::led(3);
     let generation = Generation::new(1, NodeId(1));
     for _ in 0..5 {
@@ -177,7 +177,7 @@ fn heartbeats_between_all_steps_of_replication_do_no_harm() {
 
 /// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped as a whole.
 #[test]
-fn malformed_entries_are_not_taken() {
+fn malformed_append_is_dropped() {
     let noop = |term, index| Entry::noop(leader_of(term), Index(index));
     let cases = [
         vec![noop(2, 2)],
@@ -197,16 +197,16 @@ fn malformed_entries_are_not_taken() {
 /// openraft's stale acknowledgement: an acknowledgement from an earlier term of the same leader must not count, because the follower's log
 /// may have been truncated since. The stale acknowledgement does not confirm a read either.
 #[test]
-fn answers_to_an_earlier_leadership_count_for_nothing() {
+fn responses_from_earlier_term_are_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.propose_many(1, 3);
     cluster.read(1, 1);
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.complete_writes(2);
-    let answers = cluster.take(|packet| packet.from == 2);
+    let responses = cluster.take(|packet| packet.from == 2);
     let is_accepted =
         |packet: &Packet| matches!(packet.message.body, Body::Accepted { matched: Index(4), .. });
-    assert!(answers.iter().any(is_accepted));
+    assert!(responses.iter().any(is_accepted));
     cluster.drop_all();
     // Node 1 loses its unsynced entries, and is elected again while node 2 is unreachable.
     cluster.restart(1);
@@ -216,23 +216,23 @@ fn answers_to_an_earlier_leadership_count_for_nothing() {
     cluster.read(1, 2);
     let before = cluster.progress(1, 2);
     cluster.drop_all();
-    answers.iter().for_each(|packet| cluster.deliver(packet));
+    responses.iter().for_each(|packet| cluster.deliver(packet));
     assert_eq!(cluster.progress(1, 2), before);
     assert_eq!(cluster.answer(1, 2), None);
 }
 
 /// A duplicated rejection refers to an earlier append, and must not trigger another retry.
 #[test]
-fn a_refusal_that_arrives_twice_is_acted_on_once() {
+fn duplicated_rejection_triggers_1_retry() {
     let mut cluster = Cluster::led(3);
     cluster.propose_many(1, 3);
     cluster.take(|packet| packet.to == 3 && is_append(packet) && packet.entries[0].index <= Index(2));
     cluster.deliver_only(is_append);
-    let refusals = cluster.take(is_refusal);
-    assert!(refusals.len() >= 2);
+    let rejections = cluster.take(is_rejection);
+    assert!(rejections.len() >= 2);
     cluster.drop_all();
     for _ in 0..3 {
-        refusals.iter().for_each(|packet| cluster.deliver(packet));
+        rejections.iter().for_each(|packet| cluster.deliver(packet));
     }
     let retries = cluster.take(|packet| packet.to == 3 && is_append(packet));
     assert_eq!(retries.len(), 1);
@@ -241,7 +241,7 @@ fn a_refusal_that_arrives_twice_is_acted_on_once() {
 
 /// The leader ignores responses that no correct peer sends.
 #[test]
-fn absurd_answers_change_nothing() {
+fn invalid_responses_are_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     let (max, round) = (Index(u64::MAX), ReadRound(u64::MAX));
@@ -257,7 +257,7 @@ fn absurd_answers_change_nothing() {
 
 /// Thesis, section 6.2: a leader without responses from a quorum steps down in its own term, and rejects the pending requests.
 #[test]
-fn a_leader_cut_off_from_the_others_steps_down_in_its_own_term() {
+fn leader_partitioned_steps_down_in_same_term() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.read(1, 1);

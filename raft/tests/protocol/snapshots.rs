@@ -25,11 +25,11 @@ fn behind(writes: usize) -> Cluster {
 
 /// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index is removed, with all later entries.
 #[test]
-fn a_snapshot_replaces_a_log_that_disagrees_at_its_last_entry() {
+fn snapshot_conflicting_at_last_index_replaces_log() {
     let mut cluster = Cluster::new(3);
-    let founders = cluster.founders.clone();
+    let initial_members = cluster.founders.clone();
     give_log(&mut cluster, 3, 0, 3, &[1, 2, 2, 2, 2]);
-    cluster.receive_snapshot((1, 3), 3, leader_of(3), &founders);
+    cluster.receive_snapshot((1, 3), 3, leader_of(3), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (3, 3));
     assert_eq!(cluster.member(3).restored.as_ref().map(|mark| mark.index), Some(Index(3)));
     let generation = Generation::new(4, NodeId(1));
@@ -43,22 +43,22 @@ fn a_snapshot_replaces_a_log_that_disagrees_at_its_last_entry() {
 
 /// camunda#6092, etcd#1763: an older snapshot, or a snapshot that matches the log, removes no later entries.
 #[test]
-fn a_late_snapshot_keeps_the_entries_behind_it() {
+fn delayed_snapshot_keeps_later_entries() {
     let mut cluster = Cluster::new(3);
-    let founders = cluster.founders.clone();
+    let initial_members = cluster.founders.clone();
     give_log(&mut cluster, 3, 0, 1, &[1; 9]);
-    cluster.receive_snapshot((1, 3), 5, leader_of(1), &founders);
+    cluster.receive_snapshot((1, 3), 5, leader_of(1), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (9, 5));
     assert_eq!(cluster.rounds(3), [1; 4]);
     cluster.member_mut(3).restored = None;
-    cluster.receive_snapshot((1, 3), 4, leader_of(1), &founders);
+    cluster.receive_snapshot((1, 3), 4, leader_of(1), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (9, 5));
     assert_eq!(cluster.member(3).restored, None);
 }
 
 /// hashicorp/raft#86, RATIS-1241: the consistency check for the first entry after a snapshot uses the snapshot's mark.
 #[test]
-fn a_log_with_nothing_after_its_snapshot_continues_after_a_restart() {
+fn fully_compacted_log_continues_after_restart() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 4);
     for id in 1..=3 {
@@ -80,7 +80,7 @@ fn a_log_with_nothing_after_its_snapshot_continues_after_a_restart() {
 
 /// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing voters and the learners.
 #[test]
-fn a_snapshot_brings_its_membership_whole() {
+fn snapshot_restores_joint_membership() {
     let joint = Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5])).expect("a few members");
     let mut cluster = Cluster::new(3);
     cluster.receive_snapshot((1, 3), 8, leader_of(2), &joint);
@@ -90,7 +90,7 @@ fn a_snapshot_brings_its_membership_whole() {
 
 /// etcd#10308, etcd-io/raft#110: a failed snapshot transfer is retried, but not immediately.
 #[test]
-fn a_snapshot_that_could_not_be_sent_is_asked_for_again_after_a_sign_of_life() {
+fn failed_snapshot_is_retried_after_peer_responds() {
     let mut cluster = behind(5);
     cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: None });
     assert_eq!(cluster.member(1).snapshots_needed, [3]);
@@ -104,7 +104,7 @@ fn a_snapshot_that_could_not_be_sent_is_asked_for_again_after_a_sign_of_life() {
 
 /// raft-rs#417: of 2 snapshots in flight, the older snapshot and its report arrive last.
 #[test]
-fn an_older_snapshot_after_a_newer_one_changes_nothing() {
+fn older_snapshot_after_newer_snapshot_is_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
     cluster.write_many(1, 3);
@@ -123,7 +123,7 @@ fn an_older_snapshot_after_a_newer_one_changes_nothing() {
 
 /// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the snapshot.
 #[test]
-fn a_snapshot_that_was_sent_counts_for_nothing_before_the_peer_says_so() {
+fn sent_snapshot_does_not_advance_match_index() {
     let mut cluster = behind(3);
     cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: Some(Index(4)) });
     assert_eq!(cluster.progress(1, 3).matched, Index(1));
@@ -134,11 +134,11 @@ fn a_snapshot_that_was_sent_counts_for_nothing_before_the_peer_says_so() {
 
 /// A follower acknowledges nothing until the snapshot's mark is durable in its log.
 #[test]
-fn a_snapshot_is_acknowledged_once_its_mark_is_durable() {
+fn snapshot_is_not_acknowledged_before_mark_is_durable() {
     let mut cluster = Cluster::new(3);
-    let founders = cluster.founders.clone();
+    let initial_members = cluster.founders.clone();
     let generation = Generation::new(1, NodeId(1));
-    cluster.receive_snapshot((1, 3), 9, generation, &founders);
+    cluster.receive_snapshot((1, 3), 9, generation, &initial_members);
     assert!(cluster.packets.is_empty());
     cluster.restart(3);
     assert_eq!(cluster.commit(3), 0, "the crash took mark and compaction together");
@@ -146,7 +146,7 @@ fn a_snapshot_is_acknowledged_once_its_mark_is_durable() {
 
 /// A new leader does not know the old leader's match index. If the old leader is unreachable, probing must not fall back to the first entry.
 #[test]
-fn who_led_before_and_was_away_for_a_moment_needs_no_snapshot() {
+fn briefly_unreachable_old_leader_needs_no_snapshot() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 50);
     cluster.crash(1);

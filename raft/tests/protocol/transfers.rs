@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use consensus_api::Role;
-use quorate_raft::Options;
+use quorate_raft::RaftConfig;
 use testkit::protocol::timing;
 
 use crate::Cluster;
-use crate::packets::{is_order, is_vote_request};
+use crate::packets::{is_timeout_now, is_vote_request};
 
 /// etcd#11417: the target cannot be removed during a transfer, because transfers and membership changes never overlap.
 #[test]
-fn a_transfer_and_a_change_of_membership_refuse_each_other() {
+fn transfer_and_membership_change_exclude_each_other() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[1, 2], &[]);
     let refused = cluster.transfer(1, Some(3));
@@ -29,25 +29,25 @@ fn a_transfer_and_a_change_of_membership_refuse_each_other() {
 
 /// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is ignored.
 #[test]
-fn a_late_transfer_request_elects_and_one_of_an_earlier_term_does_not() {
+fn delayed_timeout_now_is_ignored_only_in_later_term() {
     let mut cluster = Cluster::led(3);
     cluster.transfer(1, Some(2));
-    let orders = cluster.take(is_order);
+    let timeout_nows = cluster.take(is_timeout_now);
     cluster.drop_all();
     cluster.run_without(2 * timing().election_timeout_min, &[2]);
     assert_eq!(cluster.role(1), Role::Leader);
-    orders.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
     cluster.settle();
     assert!(cluster.leader().is_some(), "a member with a shorter log is not elected");
     let term = cluster.round(2);
-    orders.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
     cluster.settle();
     assert_eq!(cluster.round(2), term);
 }
 
 /// A target with a stalled disk cannot persist its vote, so another member is elected.
 #[test]
-fn a_member_whose_disk_hangs_does_not_take_over() {
+fn transfer_to_member_with_stalled_disk_fails() {
     let mut cluster = Cluster::led(3);
     cluster.hung.insert(2);
     let transfer = cluster.transfer(1, Some(2));
@@ -62,10 +62,10 @@ fn a_member_whose_disk_hangs_does_not_take_over() {
 
 /// A leader transfers leadership to a higher-priority voter, but only once that voter has caught up.
 #[test]
-fn the_voter_of_the_highest_priority_comes_to_lead() {
+fn highest_priority_voter_becomes_leader() {
     let mut cluster = Cluster::new(3);
     for (id, priority) in [(2, 5), (3, 9)] {
-        cluster.options_of.insert(id, Options::default().priority(priority));
+        cluster.options_of.insert(id, RaftConfig::default().priority(priority));
         cluster.restart(id);
     }
     cluster.elect(1);

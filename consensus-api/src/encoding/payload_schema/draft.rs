@@ -6,7 +6,7 @@ use super::{Part, Sequence};
 
 /// A partly derived schema, with the state of the search for enum variants that are not recorded yet.
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct Draft {
     pub(super) rules: Vec<Vec<Sequence>>,
     /// The number of sequences in `rules`.
     pub(super) sequences: u32,
@@ -47,7 +47,7 @@ pub(super) struct Variants {
     pub(super) tried: usize,
 }
 
-impl Notes {
+impl Draft {
     pub(super) fn has_more(&self, it: &Enum) -> bool {
         !it.is_open && !it.is_given_up && self.rules[it.rule].len() < self.variants[it.name].count
     }

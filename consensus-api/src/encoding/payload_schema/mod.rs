@@ -5,7 +5,7 @@
 //! A newer program may have appended variants to an enum, so 2 schemas are compared by their common variants. To find out whether a value
 //! holds a variant that another program lacks, the value's bytes are parsed with that program's schema.
 
-mod notes;
+mod draft;
 mod recorder;
 
 use std::collections::BTreeSet;
@@ -67,9 +67,9 @@ pub enum Reads {
 const DEPTH_MAX: u32 = 64;
 
 /// The reason why parsing a value stopped early.
-enum End {
+enum ParseStop {
     UnknownVariant,
-    Untold,
+    Undetermined,
 }
 
 impl PayloadSchema {
@@ -110,7 +110,7 @@ impl PayloadSchema {
                 reads = Reads::KnownVariants;
             }
             for (own, others) in variants.iter().zip(written) {
-                if !agree(own, others, &mut open) {
+                if !sequences_match(own, others, &mut open) {
                     return Reads::Nothing;
                 }
             }
@@ -120,20 +120,23 @@ impl PayloadSchema {
 
     /// Returns `false` if the encoded `value` holds an enum variant that this schema lacks.
     pub fn knows(&self, mut value: &[u8]) -> bool {
-        !matches!(self.skip_rule(0, 0, &mut value, 0), Err(End::UnknownVariant))
+        !matches!(self.skip_rule(0, 0, &mut value, 0), Err(ParseStop::UnknownVariant))
     }
 
     fn rule(&self, rule: u16) -> Option<&[Sequence]> {
         self.rules.get(usize::from(rule)).map(Vec::as_slice).filter(|variants| !variants.is_empty())
     }
 
-    fn skip_rule(&self, rule: u16, variant: u64, bytes: &mut &[u8], depth: u32) -> Result<(), End> {
-        let variants = self.rule(rule).filter(|_| depth <= DEPTH_MAX).ok_or(End::Untold)?;
+    fn skip_rule(&self, rule: u16, variant: u64, bytes: &mut &[u8], depth: u32) -> Result<(), ParseStop> {
+        let variants = self.rule(rule).filter(|_| depth <= DEPTH_MAX).ok_or(ParseStop::Undetermined)?;
         let variant = usize::try_from(variant).ok().and_then(|variant| variants.get(variant));
-        variant.ok_or(End::UnknownVariant)?.iter().try_for_each(|part| self.skip(*part, bytes, depth + 1))
+        variant
+            .ok_or(ParseStop::UnknownVariant)?
+            .iter()
+            .try_for_each(|part| self.skip(*part, bytes, depth + 1))
     }
 
-    fn skip(&self, part: Part, bytes: &mut &[u8], depth: u32) -> Result<(), End> {
+    fn skip(&self, part: Part, bytes: &mut &[u8], depth: u32) -> Result<(), ParseStop> {
         match part {
             Part::Bool | Part::I8 | Part::U8 => skip_bytes(bytes, 1),
             Part::F32 => skip_bytes(bytes, 4),
@@ -160,14 +163,14 @@ impl PayloadSchema {
                 let variant = number(bytes)?;
                 self.skip_rule(rule, variant, bytes, depth)
             }
-            Part::Unknown => Err(End::Untold),
+            Part::Unknown => Err(ParseStop::Undetermined),
             _ => number(bytes).map(drop),
         }
     }
 }
 
 /// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to to `open`, for later comparison.
-fn agree(own: &[Part], others: &[Part], open: &mut Vec<(u16, u16)>) -> bool {
+fn sequences_match(own: &[Part], others: &[Part], open: &mut Vec<(u16, u16)>) -> bool {
     for at in 0..own.len().max(others.len()) {
         match (own.get(at), others.get(at)) {
             (Some(Part::Unknown), _) | (_, Some(Part::Unknown)) => return true,
@@ -181,17 +184,17 @@ fn agree(own: &[Part], others: &[Part], open: &mut Vec<(u16, u16)>) -> bool {
     true
 }
 
-fn skip_bytes(bytes: &mut &[u8], len: u64) -> Result<(), End> {
+fn skip_bytes(bytes: &mut &[u8], len: u64) -> Result<(), ParseStop> {
     let rest = usize::try_from(len).ok().and_then(|len| bytes.get(len..));
-    *bytes = rest.ok_or(End::Untold)?;
+    *bytes = rest.ok_or(ParseStop::Undetermined)?;
     Ok(())
 }
 
 /// Reads a varint, and returns its lowest 64 bits.
-fn number(bytes: &mut &[u8]) -> Result<u64, End> {
+fn number(bytes: &mut &[u8]) -> Result<u64, ParseStop> {
     let mut number = 0;
     for shift in (0..).step_by(7) {
-        let (byte, rest) = bytes.split_first().ok_or(End::Untold)?;
+        let (byte, rest) = bytes.split_first().ok_or(ParseStop::Undetermined)?;
         *bytes = rest;
         number |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or_default();
         if byte & 0x80 == 0 {

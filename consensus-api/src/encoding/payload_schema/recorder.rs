@@ -14,11 +14,11 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-use super::notes::{Notes, Variants};
+use super::draft::{Draft, Variants};
 use super::{DEPTH_MAX, Part, PayloadSchema};
 
 /// The maximum number of deserializer calls for a type.
-const QUESTIONS_MAX: u32 = 100_000;
+const CALLS_MAX: u32 = 100_000;
 /// The maximum number of parts in a schema, which is sent to every member. The schema of a larger type is unknown.
 const PARTS_MAX: u32 = 5_000;
 
@@ -28,33 +28,33 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
     if cfg!(panic = "abort") {
         return PayloadSchema::default();
     }
-    let mut notes = Notes { left: QUESTIONS_MAX, ..Notes::default() };
+    let mut draft = Draft { left: CALLS_MAX, ..Draft::default() };
     loop {
-        let known = notes.sequences;
-        let target = notes.enums.iter().position(|it| notes.has_more(it));
-        if !notes.rules.is_empty() && target.is_none() {
+        let known = draft.sequences;
+        let target = draft.enums.iter().position(|it| draft.has_more(it));
+        if !draft.rules.is_empty() && target.is_none() {
             break;
         }
-        notes.find_path_to(target);
-        let into = notes.rules.is_empty().then(|| notes.begin_rule());
-        let recorder = Recorder { position: Position { into, ..Position::default() }, notes: &mut notes };
+        draft.find_path_to(target);
+        let into = draft.rules.is_empty().then(|| draft.begin_rule());
+        let recorder = Recorder { position: Position { into, ..Position::default() }, draft: &mut draft };
         // The user's code runs here, and may panic at a placeholder.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
-        if notes.left == 0 {
+        if draft.left == 0 {
             return PayloadSchema::default();
         }
-        if std::mem::take(&mut notes.is_miscounted) {
+        if std::mem::take(&mut draft.is_miscounted) {
             // Starts again, now that the number of variants is known.
-            notes = Notes { left: notes.left, variants: notes.variants, ..Notes::default() };
+            draft = Draft { left: draft.left, variants: draft.variants, ..Draft::default() };
             continue;
         }
-        notes.end(matches!(read, Ok(Ok(()))));
-        if let Some(target) = target.filter(|_| notes.sequences == known) {
-            notes.give_up(target);
+        draft.end(matches!(read, Ok(Ok(()))));
+        if let Some(target) = target.filter(|_| draft.sequences == known) {
+            draft.give_up(target);
         }
     }
-    let form = PayloadSchema { rules: notes.rules };
-    if form.is_known() { form } else { PayloadSchema::default() }
+    let schema = PayloadSchema { rules: draft.rules };
+    if schema.is_known() { schema } else { PayloadSchema::default() }
 }
 
 /// The position in the type that is being deserialized.
@@ -72,30 +72,30 @@ struct Position {
 }
 
 struct Recorder<'a> {
-    notes: &'a mut Notes,
+    draft: &'a mut Draft,
     position: Position,
 }
 
 impl Recorder<'_> {
-    fn note(&mut self, part: Part) -> Result<(), Error> {
-        self.notes.left = self.notes.left.saturating_sub(1);
+    fn record_part(&mut self, part: Part) -> Result<(), Error> {
+        self.draft.left = self.draft.left.saturating_sub(1);
         if let Some((rule, sequence)) = self.position.into {
-            self.notes.rules[rule][sequence].push(part);
-            self.notes.parts += 1;
+            self.draft.rules[rule][sequence].push(part);
+            self.draft.parts += 1;
         }
-        if self.notes.parts > PARTS_MAX {
-            self.notes.left = 0;
+        if self.draft.parts > PARTS_MAX {
+            self.draft.left = 0;
         }
         self.check_depth()
     }
 
     fn check_depth(&self) -> Result<(), Error> {
-        let has_end = self.notes.left > 0 && self.position.depth <= DEPTH_MAX;
+        let has_end = self.draft.left > 0 && self.position.depth <= DEPTH_MAX;
         if has_end { Ok(()) } else { Err(Error::custom("the type has no end")) }
     }
 
     fn at(&mut self, position: Position) -> Recorder<'_> {
-        Recorder { notes: self.notes, position: Position { depth: self.position.depth + 1, ..position } }
+        Recorder { draft: self.draft, position: Position { depth: self.position.depth + 1, ..position } }
     }
 
     fn within(&mut self) -> Recorder<'_> {
@@ -106,10 +106,10 @@ impl Recorder<'_> {
     fn in_struct<V, T>(&mut self, visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>) -> Result<T, Error> {
         self.check_depth()?;
         let (name, mut position) = (type_name::<V>(), self.position);
-        position.is_within_itself |= self.notes.within[position.outermost..].contains(&name);
-        self.notes.within.push(name);
+        position.is_within_itself |= self.draft.within[position.outermost..].contains(&name);
+        self.draft.within.push(name);
         let value = visit(self.at(position))?;
-        self.notes.within.pop();
+        self.draft.within.pop();
         Ok(value)
     }
 
@@ -120,17 +120,17 @@ impl Recorder<'_> {
         visit: impl FnOnce(Option<Recorder<'_>>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_new = self.position.into.is_some();
-        self.note(part(if is_new { number(self.notes.rules.len()) } else { 0 }))?;
+        self.record_part(part(if is_new { number(self.draft.rules.len()) } else { 0 }))?;
         if self.position.is_within_itself {
             if is_new {
-                self.notes.rules.push(Vec::new());
+                self.draft.rules.push(Vec::new());
             }
             return visit(None);
         }
-        let into = is_new.then(|| self.notes.begin_rule());
+        let into = is_new.then(|| self.draft.begin_rule());
         let value = visit(Some(self.at(Position { into, ..self.position })))?;
         if is_new {
-            self.notes.open.pop();
+            self.draft.open.pop();
         }
         Ok(value)
     }
@@ -148,7 +148,7 @@ const BYTES: [u8; 16] = [0; 16];
 macro_rules! simple {
     ($($deserialize:ident $part:ident $visit:ident $value:expr;)+) => {
         $(fn $deserialize<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-            self.note(Part::$part)?;
+            self.record_part(Part::$part)?;
             visitor.$visit($value)
         })+
     };
@@ -186,7 +186,9 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
 
     /// Records a list of `u8`, which has the same encoding as a byte string.
     fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| element.map_or(Ok(()), |mut element| element.note(Part::U8)))?;
+        self.nested(Part::List, |element| {
+            element.map_or(Ok(()), |mut element| element.record_part(Part::U8))
+        })?;
         visitor.visit_bytes(&BYTES)
     }
 
@@ -266,27 +268,27 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
         V: Visitor<'de>,
     {
         let name = type_name::<V>();
-        let known = self.notes.variants.entry(name);
+        let known = self.draft.variants.entry(name);
         known.or_insert_with(|| Variants { count: variants.len(), ..Variants::default() });
-        let found = self.notes.find_enum(name, self.position.into.is_some(), self.position.of);
-        let rule = found.map_or(0, |found| self.notes.enums[found].rule);
-        self.note(Part::Enum(number(rule)))?;
-        let (variant, is_new) = self.notes.choose(name, found);
+        let found = self.draft.find_enum(name, self.position.into.is_some(), self.position.of);
+        let rule = found.map_or(0, |found| self.draft.enums[found].rule);
+        self.record_part(Part::Enum(number(rule)))?;
+        let (variant, is_new) = self.draft.choose(name, found);
         let mut position = Position { into: None, ..self.position };
         if let Some(found) = found.filter(|_| is_new) {
-            self.notes.enums[found].is_open = true;
-            let into = Some(self.notes.begin_sequence(rule));
-            let outermost = self.notes.within.len();
+            self.draft.enums[found].is_open = true;
+            let into = Some(self.draft.begin_sequence(rule));
+            let outermost = self.draft.within.len();
             position = Position { into, of: Some((found, variant)), outermost, ..Position::default() };
         }
         let depth = self.position.depth + 1;
-        let of = Recorder { notes: self.notes, position: Position { depth, ..position } };
+        let of = Recorder { draft: self.draft, position: Position { depth, ..position } };
         let value = visitor.visit_enum(Variant { name, at: variant, of })?;
         if let Some(found) = found.filter(|_| is_new) {
-            self.notes.enums[found].is_open = false;
-            self.notes.open.pop();
+            self.draft.enums[found].is_open = false;
+            self.draft.open.pop();
         }
-        let known = self.notes.variants.entry(name).or_default();
+        let known = self.draft.variants.entry(name).or_default();
         known.ends.get_or_insert(variant);
         Ok(value)
     }
@@ -339,8 +341,8 @@ impl<'de> EnumAccess<'de> for Variant<'_> {
         let number: U32Deserializer<Error> = u32::try_from(self.at).unwrap_or(u32::MAX).into_deserializer();
         let value = seed.deserialize(number);
         if value.is_err() && self.at > 0 {
-            self.of.notes.variants.entry(self.name).or_default().count = self.at;
-            self.of.notes.is_miscounted = true;
+            self.of.draft.variants.entry(self.name).or_default().count = self.at;
+            self.of.draft.is_miscounted = true;
         }
         Ok((value?, self))
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::*;
 
 /// Defines a type named `Command` in a block of its own, and evaluates to the type's schema.
-macro_rules! form_of {
+macro_rules! schema_of {
     ($($definition:tt)+) => {{
         #[derive(Deserialize)]
         #[allow(dead_code, reason = "only its form counts")]
@@ -26,10 +26,10 @@ fn reads(first: &PayloadSchema, second: &PayloadSchema) -> [Reads; 2] {
 }
 
 #[test]
-fn what_is_the_same_in_bytes_is_the_same() {
+fn schema_of_types_with_equal_encoding_is_equal() {
     #[derive(Deserialize)]
     struct Id(#[allow(dead_code, reason = "only its form counts")] u64);
-    let first = form_of!(
+    let first = schema_of!(
         struct Command {
             job: String,
             tags: BTreeMap<String, u32>,
@@ -38,7 +38,7 @@ fn what_is_the_same_in_bytes_is_the_same() {
         }
     );
     assert!(first.is_known(), "{first:?}");
-    let renamed = form_of!(
+    let renamed = schema_of!(
         struct Command {
             name: Box<str>,
             labels: BTreeMap<String, u32>,
@@ -54,13 +54,13 @@ fn what_is_the_same_in_bytes_is_the_same() {
 }
 
 #[test]
-fn another_field_is_another_form() {
-    let first = form_of!(
+fn schema_with_changed_field_is_incompatible() {
+    let first = schema_of!(
         enum Command {
             Add { job: String },
         }
     );
-    let longer = form_of!(
+    let longer = schema_of!(
         enum Command {
             Add {
                 job: String,
@@ -69,7 +69,7 @@ fn another_field_is_another_form() {
             },
         }
     );
-    let wider = form_of!(
+    let wider = schema_of!(
         enum Command {
             Add { job: Vec<String> },
         }
@@ -80,14 +80,14 @@ fn another_field_is_another_form() {
 }
 
 #[test]
-fn variants_at_the_end_leave_the_others_as_they_are() {
-    let first = form_of!(
+fn schema_with_appended_variant_reads_known_variants() {
+    let first = schema_of!(
         enum Command {
             Add(String),
             Clear,
         }
     );
-    let second = form_of!(
+    let second = schema_of!(
         enum Command {
             Push(String),
             #[serde(alias = "Clear")]
@@ -134,7 +134,7 @@ mod inner {
 }
 
 #[test]
-fn each_variant_of_an_enum_inside_a_command_counts() {
+fn schema_compares_variants_of_nested_enums() {
     use inner::{Command, First, More, Other};
     let (first, more) = (PayloadSchema::of::<Command<First>>(), PayloadSchema::of::<Command<More>>());
     assert_eq!(reads(&first, &PayloadSchema::of::<Command<Other>>()), [Reads::Nothing; 2]);
@@ -162,8 +162,8 @@ impl<'de> Deserialize<'de> for Panics {
 }
 
 #[test]
-fn a_form_that_cannot_be_compared_is_unknown_from_there_on() {
-    let open = form_of!(
+fn schema_of_untagged_or_panicking_type_is_unknown() {
+    let open = schema_of!(
         enum Command {
             Clear,
             Set(u8, Untagged, u64),
@@ -217,7 +217,7 @@ enum Sum {
 
 /// Covers recursive types, large types, and types that accept only certain values.
 #[test]
-fn every_type_comes_to_an_end() {
+fn schema_of_recursive_or_large_type_terminates() {
     let tree = |name: &str, below| Tree { name: name.to_owned(), below, next: None };
     let deep = tree("a", vec![tree("b", vec![tree("c", vec![])])]);
     assert!(PayloadSchema::of::<Tree>().is_known());
@@ -246,19 +246,19 @@ fn sums() -> impl Strategy<Value = Sum> {
 
 proptest! {
     #[test]
-    fn a_form_goes_past_each_of_its_own_values(sum in sums(), then in any::<u8>()) {
-        let form = PayloadSchema { rules: PayloadSchema::of::<Sum>().rules };
+    fn skip_own_value_consumes_exactly_its_bytes(sum in sums(), then in any::<u8>()) {
+        let schema = PayloadSchema { rules: PayloadSchema::of::<Sum>().rules };
         let bytes = postcard::to_allocvec(&(sum, then)).unwrap();
         let mut rest = &bytes[..];
-        prop_assert!(form.skip_rule(0, 0, &mut rest, 0).is_ok());
+        prop_assert!(schema.skip_rule(0, 0, &mut rest, 0).is_ok());
         prop_assert_eq!(rest, [then]);
     }
 
     /// Schemas and commands from other members are arbitrary bytes from the network.
     #[test]
-    fn no_bytes_do_harm(form in vec(0_u8..24, 0..200), value in vec(any::<u8>(), 0..200)) {
-        let form: PayloadSchema = PayloadSchema::decode(&form);
+    fn schema_and_value_from_random_bytes_never_panic(schema in vec(0_u8..24, 0..200), value in vec(any::<u8>(), 0..200)) {
+        let schema: PayloadSchema = PayloadSchema::decode(&schema);
         let sums = PayloadSchema::of::<Sum>();
-        let _ = (form.knows(&value), sums.knows(&value), reads(&form, &sums), form.is_known());
+        let _ = (schema.knows(&value), sums.knows(&value), reads(&schema, &sums), schema.is_known());
     }
 }

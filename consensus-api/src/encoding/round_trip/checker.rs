@@ -18,7 +18,8 @@ use super::schema::{JSON_VALUE, Member, Node, Scalar, Schema};
 #[inline]
 pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
     value: &T,
-    (schema, format): (&'static Schema, Format),
+    schema: &'static Schema,
+    format: Format,
     output: F,
 ) -> Result<Option<Mismatch>, Stop> {
     let out = postcard::Serializer { output };

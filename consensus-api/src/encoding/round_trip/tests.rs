@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::attributes::*;
 use super::Format;
 use super::schema::Schema;
-use crate::serde_snapshot::write_checked;
+use crate::encoding::serde_snapshot::write_checked;
 use crate::{NodeId, Payload, Prng, SerdeSnapshot, Snapshot};
 
 trait Value: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static {}
@@ -27,8 +27,8 @@ const SEEDS: u64 = 200;
 
 /// Asserts that `value` is accepted exactly if it round-trips in plain postcard, and that the bytes are equal. Returns the error, if any.
 fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
-    let comes_back = |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
-    let expected = postcard::to_allocvec(value).ok().filter(comes_back);
+    let round_trips = |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
+    let expected = postcard::to_allocvec(value).ok().filter(round_trips);
     let (mut payload, mut snapshot) = (BytesMut::new(), Vec::new());
     let encoded = value.encode(&mut payload);
     let written = SerdeSnapshot::checked(value.clone()).write_to(&mut snapshot);
@@ -58,7 +58,7 @@ fn check<T: Value>(attribute: &str) {
 }
 
 #[test]
-fn attributes_that_postcard_supports_are_accepted() {
+fn postcard_supported_attributes_are_accepted() {
     check::<Plain>("");
     check::<SkippedFields>("");
     check::<Renamed>("");
@@ -69,7 +69,7 @@ fn attributes_that_postcard_supports_are_accepted() {
 }
 
 #[test]
-fn skipped_fields_arrive_equal_or_are_refused() {
+fn skipped_fields_round_trip_or_are_rejected() {
     check::<Delete>("`Delete::force`, `skip_serializing_if`");
     check::<SkipIfInTuple>("`skip_serializing_if`");
     check::<NotWritten>("`skip_serializing`");
@@ -79,7 +79,7 @@ fn skipped_fields_arrive_equal_or_are_refused() {
 }
 
 #[test]
-fn skipped_variants_arrive_equal_or_are_refused() {
+fn skipped_variants_round_trip_or_are_rejected() {
     check::<Bank>("`Bank::Deposit`, an earlier variant has `skip`");
     check::<SkippedLast>("`skip`");
     check::<VariantNotWritten>("`skip_serializing`");
@@ -88,7 +88,7 @@ fn skipped_variants_arrive_equal_or_are_refused() {
 }
 
 #[test]
-fn self_describing_types_are_refused_by_postcard() {
+fn postcard_self_describing_types_are_rejected() {
     check::<Flattened>("`flatten`");
     check::<Untagged>("`untagged`");
     check::<OneUntagged>("`untagged`");
@@ -105,8 +105,9 @@ fn plain_types_match_their_schema() {
     struct Tree(BTreeMap<core::net::IpAddr, (std::time::Duration, Child)>);
 
     fn matches<T: Serialize + DeserializeOwned + 'static>(value: &T) {
-        let schema = (Schema::of::<T>(Format::Postcard), Format::Postcard);
-        let mismatch = write_checked(value, schema, &mut std::io::sink(), &mut None).unwrap();
+        let schema = Schema::of::<T>(Format::Postcard);
+        let mismatch =
+            write_checked(value, schema, Format::Postcard, &mut std::io::sink(), &mut None).unwrap();
         assert!(mismatch.is_none(), "{mismatch:?}");
     }
     let tree = |inner| Tree([([127, 0, 0, 1].into(), (std::time::Duration::MAX, Ok(inner)))].into());
@@ -120,7 +121,7 @@ fn plain_types_match_their_schema() {
 }
 
 #[test]
-fn snapshot_without_a_schema_refuses_an_omitted_field() {
+fn snapshot_without_schema_rejects_omitted_field() {
     let state = (Delete { force: false, limit: Some(0) }, "not a registered type");
     let refused = SerdeSnapshot(state).write_to(&mut Vec::new()).unwrap_err();
     assert!(refused.to_string().contains("`skip_serializing_if`"), "{refused}");

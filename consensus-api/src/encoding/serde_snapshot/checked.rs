@@ -9,10 +9,10 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::fingerprint::fingerprint;
-use crate::encoding::mismatch::{Mismatch, Stop, refusal};
-use crate::encoding::schema::{Schema, UNCHECKED};
-use crate::encoding::{Format, checker};
+use crate::encoding::round_trip::fingerprint::fingerprint;
+use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
+use crate::encoding::round_trip::schema::{Schema, UNCHECKED};
+use crate::encoding::round_trip::{Format, checker};
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
 /// A snapshot format of the state `S`, as listed in [`snapshot_with_serde!`](crate::snapshot_with_serde).
@@ -75,10 +75,10 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
 
 pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
     let reader = READERS.lock().unwrap_or_else(PoisonError::into_inner).get(&TypeId::of::<S>()).copied();
-    let schema = (reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard)), Format::Postcard);
+    let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
     let write = |out: &mut dyn Write| {
         let mut failed = None;
-        let written = write_checked(&state, schema, out, &mut failed);
+        let written = write_checked(&state, schema, Format::Postcard, out, &mut failed);
         written.map_err(|stop| failed.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop))))
     };
     let Some((mismatch, reader)) = write(out)?.zip(reader) else { return out.flush() };
@@ -96,11 +96,12 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
 /// Runs the checking serializer into a writer. `failed` receives the I/O error, which the serializer's error type cannot carry.
 pub(crate) fn write_checked<S: Serialize>(
     state: &S,
-    schema: (&'static Schema, Format),
+    schema: &'static Schema,
+    format: Format,
     out: &mut dyn Write,
     failed: &mut Option<io::Error>,
 ) -> Result<Option<Mismatch>, Stop> {
-    checker::write(state, schema, Sink { out, failed })
+    checker::write(state, schema, format, Sink { out, failed })
 }
 
 struct Sink<'a> {

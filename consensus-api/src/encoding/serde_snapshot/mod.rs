@@ -32,7 +32,7 @@ impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
 }
 
 fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    out.write_all(&crate::canonical::digest(state).map_err(io::Error::other)?)
+    out.write_all(&crate::encoding::canonical::digest(state).map_err(io::Error::other)?)
 }
 
 type Writer<S> = fn(S, &mut dyn Write) -> io::Result<()>;
@@ -84,7 +84,7 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
     /// # Errors
     /// Returns a [`Failure`] if reading fails or the bytes are not a valid encoding of `S`.
     pub fn read_from(from: &mut dyn Read) -> Result<S, Failure> {
-        let (lent, failed) = (Lent::default(), Cell::new(None));
+        let (lent, failed) = (BorrowedBuffers::default(), Cell::new(None));
         let source = Source { from: BufReader::new(from), piece: Vec::new(), lent: &lent, failed: &failed };
         let mut deserializer = Deserializer::from_flavor(source);
         let read = S::deserialize(&mut deserializer);
@@ -103,7 +103,7 @@ struct Source<'de> {
     from: BufReader<&'de mut dyn Read>,
     /// The piece that was read last.
     piece: Vec<u8>,
-    lent: &'de Lent,
+    lent: &'de BorrowedBuffers,
     /// The I/O error, which the decoder's error type cannot carry.
     failed: &'de Cell<Option<io::Error>>,
 }
@@ -141,7 +141,7 @@ impl<'de> Flavor<'de> for Source<'de> {
 
     fn try_take_n(&mut self, len: usize) -> postcard::Result<&'de [u8]> {
         self.read(len)?;
-        let (bytes, next) = self.lent.lend(self.piece.as_slice().into());
+        let (bytes, next) = self.lent.store(self.piece.as_slice().into());
         self.lent = next;
         Ok(bytes)
     }
@@ -161,17 +161,17 @@ impl<'de> Flavor<'de> for Source<'de> {
 
 /// A linked list of buffers that live as long as the decoder, for types that deserialize from borrowed bytes.
 #[derive(Default)]
-struct Lent(OnceCell<(Box<[u8]>, Box<Lent>)>);
+struct BorrowedBuffers(OnceCell<(Box<[u8]>, Box<BorrowedBuffers>)>);
 
-impl Lent {
+impl BorrowedBuffers {
     /// Stores `bytes` in this slot, and returns a reference to them and the next slot. Called once per slot.
-    fn lend(&self, bytes: Box<[u8]>) -> (&[u8], &Self) {
+    fn store(&self, bytes: Box<[u8]>) -> (&[u8], &Self) {
         let (bytes, next) = self.0.get_or_init(|| (bytes, Box::default()));
         (bytes, next)
     }
 }
 
-impl Drop for Lent {
+impl Drop for BorrowedBuffers {
     /// Drops the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         let mut next = self.0.take();

@@ -56,7 +56,7 @@ fn written<S: Serialize + Send + 'static>(state: S) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_written_is_read_and_nothing_else_is() {
+fn snapshot_round_trips_and_wrong_length_fails() {
     let mut bytes = written(state(20));
     assert_eq!(SerdeSnapshot::<State>::read_from(&mut &bytes[..]), Ok(state(20)));
     for cut in 0..bytes.len() {
@@ -69,19 +69,19 @@ fn what_was_written_is_read_and_nothing_else_is() {
 }
 
 #[test]
-fn as_many_bytes_are_lent_as_are_asked_for() {
+fn snapshot_with_many_borrowed_values_round_trips() {
     let many = state(300_000);
     assert_eq!(SerdeSnapshot::<State>::read_from(&mut &written(many.clone())[..]), Ok(many));
 }
 
 #[test]
-fn a_length_that_is_not_true_takes_no_memory() {
+fn read_with_huge_stated_length_fails_without_allocating() {
     let hostile = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 1, 2, 3];
     assert!(SerdeSnapshot::<String>::read_from(&mut &hostile[..]).is_err());
 }
 
 #[test]
-fn why_a_disk_could_not_be_read_is_reported() {
+fn read_io_error_is_reported() {
     struct Broken;
     impl Read for Broken {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
@@ -96,7 +96,7 @@ fn why_a_disk_could_not_be_read_is_reported() {
 }
 
 #[test]
-fn why_a_disk_could_not_be_written_is_reported() {
+fn write_io_error_is_reported() {
     struct Full;
     impl Write for Full {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -129,19 +129,19 @@ impl<R: Read> Read for Counted<R> {
 
 /// A string that records in `READ_BEFORE_THE_FIRST` how many bytes were read before the first such string was decoded.
 #[derive(Serialize)]
-struct Telling(String);
+struct PositionProbe(String);
 
-impl<'de> Deserialize<'de> for Telling {
+impl<'de> Deserialize<'de> for PositionProbe {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         READ_BEFORE_THE_FIRST.set(READ_BEFORE_THE_FIRST.get().or(Some(READ.get())));
-        String::deserialize(from).map(Telling)
+        String::deserialize(from).map(PositionProbe)
     }
 }
 
 #[test]
-fn a_large_state_is_never_in_memory_as_bytes() {
-    let bytes = written((0..1000).map(|_| Telling("x".repeat(1000))).collect::<Vec<_>>());
-    let read = SerdeSnapshot::<Vec<Telling>>::read_from(&mut Counted(&bytes[..])).unwrap();
+fn read_of_large_state_is_streamed() {
+    let bytes = written((0..1000).map(|_| PositionProbe("x".repeat(1000))).collect::<Vec<_>>());
+    let read = SerdeSnapshot::<Vec<PositionProbe>>::read_from(&mut Counted(&bytes[..])).unwrap();
     assert_eq!((read.len(), READ.get()), (1000, bytes.len()));
     let before = READ_BEFORE_THE_FIRST.get().unwrap();
     assert!(before <= 16 << 10, "{before} of {} bytes were read at once", bytes.len());

@@ -1,6 +1,6 @@
 //! Verifies the checksums of an encoded run in place, even if this version cannot interpret the entries.
 
-use super::{LONGER, NEXT_BYTES, SHORTER};
+use super::{DELTA_HEADER_BYTES, LONGER, SHORTER};
 use crate::record::{FIXED_FROM, HEADER_BYTES, RecordError};
 
 /// Verifies the checksum of each entry in the run `bytes`, which has `further` entries after the first. Returns the [`Joint`] checksum.
@@ -21,7 +21,7 @@ pub fn check(bytes: &[u8], further: u16) -> Result<u32, RecordError> {
         joint.push(found);
         rest = behind;
         if left > 0 {
-            let (head, behind) = rest.split_first_chunk::<NEXT_BYTES>().ok_or(SHORTER)?;
+            let (head, behind) = rest.split_first_chunk::<DELTA_HEADER_BYTES>().ok_or(SHORTER)?;
             fixed.advance(head);
             (body_bytes, stated, rest) = (usize::from(short(head, 4)), number(head, 0), behind);
         }
@@ -71,7 +71,7 @@ struct Fixed([u8; HEADER_BYTES - FIXED_FROM]);
 
 impl Fixed {
     /// Applies the delta header `head`, which turns the header of an entry into the header of the next entry.
-    fn advance(&mut self, head: &[u8; NEXT_BYTES]) {
+    fn advance(&mut self, head: &[u8; DELTA_HEADER_BYTES]) {
         self.0[4..8].copy_from_slice(&u32::from(short(head, 6)).to_le_bytes());
         self.add(24, short(head, 8));
         self.add(32, short(head, 10));

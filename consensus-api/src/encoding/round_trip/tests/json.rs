@@ -10,8 +10,8 @@ pub(super) fn json_refusal<T>(value: &T) -> Option<String>
 where
     T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'static,
 {
-    let comes_back = |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
-    let expected = serde_json::to_vec(value).ok().filter(comes_back);
+    let round_trips = |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
+    let expected = serde_json::to_vec(value).ok().filter(round_trips);
     let (encoded, mut snapshot) = (Json(value.clone()).into_bytes(), Vec::new());
     let written = <Json<T> as StateFormat<T>>::snapshot(value.clone()).write_to(&mut snapshot);
     assert_eq!(encoded.clone().ok().map(Vec::from), expected, "{value:?}: {encoded:?}");
@@ -20,7 +20,7 @@ where
 }
 
 #[test]
-fn self_describing_types_and_floats_are_accepted() {
+fn json_self_describing_types_and_floats_are_accepted() {
     for seed in 0..SEEDS {
         let prng = &mut Prng::of(seed, NodeId(1));
         let tagged =
@@ -33,7 +33,7 @@ fn self_describing_types_and_floats_are_accepted() {
 }
 
 #[test]
-fn values_that_json_changes_are_refused() {
+fn json_lossy_values_are_rejected() {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(untagged)]
     enum Shadowed {
@@ -82,7 +82,7 @@ impl StateMachine for Counter {
 }
 
 #[test]
-fn state_changes_to_json_at_a_version_and_accepts_an_added_field() {
+fn snapshot_at_json_version_writes_json_and_accepts_added_field() {
     let (state, mut restored) = (Counter { sum: 1, added: 2 }, Counter::default());
     for (version, expected) in [(0, &[1, 2][..]), (1, br#"{"sum":1,"added":2}"#)] {
         let mut bytes = Vec::new();

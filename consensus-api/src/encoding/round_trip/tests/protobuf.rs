@@ -26,7 +26,7 @@ fn list(len: u32) -> List {
 }
 
 #[test]
-fn message_arrives_equal_as_command_and_as_snapshot() {
+fn protobuf_command_and_snapshot_round_trip() {
     assert_eq!(Protobuf(List { value: 5, next: None }).into_bytes().unwrap()[..], [8, 5]);
     assert_eq!(Protobuf(list(50)).round_trip(), Ok(Protobuf(list(50))));
     let (mut bytes, mut restored) = (Vec::new(), List::default());
@@ -36,7 +36,7 @@ fn message_arrives_equal_as_command_and_as_snapshot() {
 }
 
 #[test]
-fn message_beyond_the_recursion_limit_is_refused() {
+fn protobuf_beyond_recursion_limit_is_rejected() {
     let command = Protobuf(list(150)).encode(&mut bytes::BytesMut::new()).unwrap_err().to_string();
     let snapshot = list(150).snapshot().write_to(&mut Vec::new()).unwrap_err().to_string();
     assert!([command, snapshot].iter().all(|it| it.contains("::List`") && it.contains("at most 100")));

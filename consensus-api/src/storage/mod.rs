@@ -1,0 +1,6 @@
+//! The traits for storing logs and snapshots.
+
+pub(crate) mod group_storage;
+pub(crate) mod log_storage;
+pub(crate) mod simple_log;
+pub(crate) mod snapshot_storage;
