@@ -279,6 +279,7 @@ pub enum StorageError {
     },
 }
 
+/// Returns the remedy for a file with the unsupported format version `found`.
 fn which_program(found: u32, oldest: u32, supported: u32) -> String {
     if found < oldest {
         return format!("this program reads version {oldest} and later, use the one that wrote it");

@@ -237,7 +237,8 @@ macro_rules! options {
                 }
             )*)?
 
-            /// Checks each option against its range, and then the options against each other. Constructors that take these options call this method.
+            /// Checks each option against its range, and then the options against each other. Constructors that take these options call
+            /// this method.
             ///
             /// # Errors
             /// Returns an [`OptionError`]($crate::OptionError) that names the option, its value and the allowed values.

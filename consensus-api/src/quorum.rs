@@ -10,6 +10,7 @@ pub const fn majority(members: usize) -> usize {
     members / 2 + 1
 }
 
+/// Returns [`majority`], unless a seeded bug is enabled.
 fn needed(members: usize) -> usize {
     if mutated("quorum/one-short") {
         return members.div_ceil(2);

@@ -39,11 +39,12 @@ impl Raft {
         }
     }
 
+    /// Checks that this member is a leader that can start a change to `target` now.
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
         let State::Leader(leading) = &self.state else { return Err(Refusal::NotLeader) };
         MembershipChange::check_target(target)?;
-        // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or be
-        // replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
+        // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or
+        // be replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
         if self.commit < leading.start {
             return Err(Refusal::NotYet(TOO_EARLY));
         }
@@ -69,8 +70,8 @@ impl Raft {
         self.membership_at.0 > self.commit
     }
 
-    /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a change
-    /// promotes the member, but never between the steps that change the voters.
+    /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a
+    /// change promotes the member, but never between the steps that change the voters.
     pub(crate) fn record_store(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
         let is_between =

@@ -62,8 +62,9 @@ impl Raft {
         }
     }
 
-    /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts the cluster (thesis, section 9.6). The member
-    /// stops following its old leader first, so that 2 simultaneous pre-candidates do not reject each other because of that leader (etcd#8334).
+    /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts the cluster (thesis, section 9.6). The
+    /// member stops following its old leader first, so that 2 simultaneous pre-candidates do not reject each other because of that leader
+    /// (etcd#8334).
     fn pre_campaign(&mut self, needs_all: bool, effects: &mut Effects<Message>) {
         let Some(term) = self.term.next() else {
             effects.fatal = Some("terms are exhausted; the log's term is damaged".to_owned());
@@ -98,8 +99,8 @@ impl Raft {
         }
     }
 
-    /// Handles a vote or pre-vote request. The candidate need not be a known member, and this member need not be a voter, because either side
-    /// may have the newer membership (thesis, section 4.1; etcd#10998).
+    /// Handles a vote or pre-vote request. The candidate need not be a known member, and this member need not be a voter, because either
+    /// side may have the newer membership (thesis, section 4.1; etcd#10998).
     pub(crate) fn on_request_vote(
         &mut self,
         from: NodeId,
@@ -121,8 +122,8 @@ impl Raft {
         let mut up_to_date = candidate_last >= (self.log.last_term(), self.log.last());
         up_to_date |= mutated("raft/vote-for-a-shorter-log");
         if pre {
-            // A grant carries the term of the request. A rejection carries this member's term, so that the candidate can catch up (etcd#8243,
-            // etcd#8501). Neither response changes term or vote, nor resets the election timer (hashicorp/raft#609).
+            // A grant carries the term of the request. A rejection carries this member's term, so that the candidate can catch up
+            // (etcd#8243, etcd#8501). Neither response changes term or vote, nor resets the election timer (hashicorp/raft#609).
             let granted = term > self.term && up_to_date;
             let is_behind = term > self.term && !up_to_date;
             let term = if granted { term } else { self.term };
@@ -154,8 +155,8 @@ impl Raft {
         effects.send(from, after, Message { term: self.term, body: Body::Vote { pre, granted } });
     }
 
-    /// Returns whether this follower is the only voter besides its unresponsive leader and `candidate`. If the candidate's log is behind, only
-    /// this follower can win, so it need not wait for the rest of its election timeout.
+    /// Returns whether this follower is the only voter besides its unresponsive leader and `candidate`. If the candidate's log is behind,
+    /// only this follower can win, so it need not wait for the rest of its election timeout.
     fn is_last_candidate(&self, candidate: NodeId) -> bool {
         let is_known =
             |voter: &NodeId| [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter));
@@ -222,6 +223,7 @@ impl Raft {
         }
     }
 
+    /// Moves on if the votes suffice: a pre-candidate campaigns, and a candidate becomes leader.
     fn count_votes(&mut self, effects: &mut Effects<Message>) {
         let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else { return };
         let mut is_elected = self.membership.quorum_holds(|voter| tally.has(voter));

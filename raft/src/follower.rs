@@ -100,7 +100,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether a correct leader could have sent `entries`: they have no gap, and their terms neither decrease nor exceed the current term.
+    /// Returns whether a correct leader could have sent `entries`: they have no gap, and their terms neither decrease nor exceed the
+    /// current term.
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
         let (mut index, mut generation) = (prev, prev_generation);
         let follow = entries.iter().all(|entry| {
@@ -112,6 +113,7 @@ impl Raft {
         follow && generation.round <= self.term.0
     }
 
+    /// Stops the engine, because the leader has a different entry at the committed `index`.
     fn fail_on_committed_conflict(&self, index: Index, effects: &mut Effects<Message>) {
         let leader = self.leader.unwrap_or_default();
         effects.fatal = Some(format!(

@@ -14,9 +14,9 @@ pub(crate) fn check(raft: &Raft) -> u64 {
     check_bounds(raft, &mut invariants);
     check_log(&raft.log, &mut invariants);
     invariants.hold(raft.log.last_term() <= raft.term, "no entry is of a term that has not begun");
-    invariants.hold(raft.aborted_below.round <= raft.term.0, "only past terms are settled");
+    invariants.hold(raft.aborted_below.round <= raft.term.0, "only proposals of past terms are aborted");
     let active = membership::active(&raft.log, &raft.initial_members);
-    invariants.hold(active.as_ref() == Ok(&raft.membership), "the newest membership of the log is in force");
+    invariants.hold(active.as_ref() == Ok(&raft.membership), "the newest membership of the log is active");
     check_memberships(&raft.log, &mut invariants);
     match &raft.state {
         State::Follower { following } => {
@@ -119,10 +119,10 @@ fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {
     invariants.0 += window.check(&raft.limits);
     let mut last = peer.matched;
     for frame in window.frames() {
-        invariants.hold(frame.last > last, "frames on their way are not acknowledged, and in order");
+        invariants.hold(frame.last > last, "frames in flight are unacknowledged and in order");
         last = frame.last;
     }
-    invariants.hold(last.next() == peer.next, "what is sent is matched or on its way");
+    invariants.hold(last.next() == peer.next, "every sent entry is acknowledged or in flight");
 }
 
 /// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
@@ -133,7 +133,10 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     invariants.hold(before.commit <= after.commit, "what is committed stays committed");
     invariants.hold(before.applied <= after.applied, "what is applied stays applied");
     invariants.hold(before.log.compacted() <= after.log.compacted(), "what is compacted stays compacted");
-    invariants.hold(before.aborted_below <= after.aborted_below, "what is settled stays settled");
+    invariants.hold(
+        before.aborted_below <= after.aborted_below,
+        "the generation passed to `abort_below` never decreases",
+    );
     invariants.hold(
         agree_up_to(&before.log, &after.log, before.commit),
         "a committed entry never changes (state machine safety)",

@@ -16,9 +16,9 @@
 //!          a later term; for the leader also: no response from a quorum, or a stalled disk
 //! ```
 //!
-//! *Elections.* After a randomized timeout without leader contact, a follower runs a *pre-vote*. Only if it wins does it start a new term and
-//! request votes. A member votes once per term, only for a candidate whose log is at least as up to date as its own, and never while it has
-//! a live leader. The new leader therefore has every committed entry, because the quorum of the election intersects the quorum of the
+//! *Elections.* After a randomized timeout without leader contact, a follower runs a *pre-vote*. Only if it wins does it start a new term
+//! and request votes. A member votes once per term, only for a candidate whose log is at least as up to date as its own, and never while it
+//! has a live leader. The new leader therefore has every committed entry, because the quorum of the election intersects the quorum of the
 //! entry. A leader that gets no responses from a quorum steps down (*check-quorum*).
 //!
 //! *Replication.* Each append names the entry that precedes its entries. A follower accepts the append only if it has that entry, and
@@ -29,9 +29,9 @@
 //! *Commit.* The leader commits only entries of its own term by counting replicas, and counts itself only once the entry is on its own disk.
 //! A new leader therefore begins with a no-op entry, which commits all earlier entries.
 //!
-//! *Reads.* A read takes the commit index as its *read index*, and waits until a quorum has responded to a message sent after the read began.
-//! A single round of messages confirms all pending reads, and is piggybacked on appends where possible. With the optional *leader lease*, a
-//! lease read completes immediately while a quorum that responded recently still rejects other candidates.
+//! *Reads.* A read takes the commit index as its *read index*, and waits until a quorum has responded to a message sent after the read
+//! began. A single round of messages confirms all pending reads, and is piggybacked on appends where possible. With the optional *leader
+//! lease*, a lease read completes immediately while a quorum that responded recently still rejects other candidates.
 //!
 //! *Crashes.* Term and vote are written as a single record. A vote, an acknowledgement or a vote request is sent only once the state that it
 //! asserts is durable, and is dropped if a later term has begun meanwhile.
@@ -49,8 +49,8 @@
 //!
 //! The reference is Diego Ongaro, *Consensus: Bridging Theory and Practice* (2014), called "the thesis" in all comments.
 //!
-//! * Heartbeats are separate messages instead of empty appends, so that they never queue behind entries. A heartbeat carries the commit index
-//!   with the generation of that entry: a follower that has the same entry also has all earlier entries.
+//! * Heartbeats are separate messages instead of empty appends, so that they never queue behind entries. A heartbeat carries the commit
+//!   index with the generation of that entry: a follower that has the same entry also has all earlier entries.
 //! * The node transfers snapshots outside of Raft's messages, and reports the result to the engine. That report is not an acknowledgement:
 //!   the leader probes the follower's log afterwards.
 //! * A leader whose own disk is stalled steps down. In the thesis, the leader could continue to commit on the followers' disks.
@@ -64,8 +64,8 @@
 //!
 //! # Partial network partitions
 //!
-//! The table shows the 3 scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023), simulated in virtual time with an election timeout of 1 to 2 s and
-//! 12 runs per case (`partitions` in the protocol tests).
+//! The table shows the 3 scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023), simulated in virtual time with an election timeout of 1 to 2 s
+//! and 12 runs per case (`partitions` in the protocol tests).
 //!
 //! | scenario | 3 members | 5 members |
 //! |---|---|---|

@@ -45,8 +45,8 @@ impl Raft {
                     .is_ok_and(|before| before.is_voter(self.node))
     }
 
-    /// Returns whether a membership is committed but not yet applied. Until it is applied, this member does not campaign, because it could lead
-    /// under a different membership than the application uses (tikv/raft-rs#226).
+    /// Returns whether a membership is committed but not yet applied. Until it is applied, this member does not campaign, because it could
+    /// lead under a different membership than the application uses (tikv/raft-rs#226).
     pub(crate) fn has_unapplied_membership(&self) -> bool {
         let newest_committed = self.log.memberships().iter().rev().find(|entry| entry.index <= self.commit);
         newest_committed.is_some_and(|entry| entry.index > self.applied)
@@ -83,8 +83,8 @@ impl Raft {
         self.refresh_membership(effects);
     }
 
-    /// Updates the leader's peers to the active membership. Removed members remain peers for a while, so that they learn of their removal and
-    /// do not campaign.
+    /// Updates the leader's peers to the active membership. Removed members remain peers for a while, so that they learn of their removal
+    /// and do not campaign.
     fn refresh_peers(&mut self) {
         let Self { node, membership, log, timers, state: State::Leader(leading), .. } = self else { return };
         let peers = &mut leading.peers;

@@ -34,12 +34,14 @@ impl Raft {
         }
     }
 
+    /// Returns the heartbeat that this leader would send to `member` now.
     pub(crate) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
         let State::Leader(leading) = &self.state else { return None };
         let peer = leading.peer(member)?;
         Some(heartbeat_message(self.term, &self.log, self.commit, peer, leading.reads.newest()))
     }
 
+    /// Records that the host of `member` was alive at time `at`.
     pub(crate) fn on_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.timers.now = self.timers.now.max(at);
         match &mut self.state {

@@ -88,6 +88,7 @@ impl Raft {
         }
     }
 
+    /// Sends an append to each peer whose flow control allows it, or requests a snapshot for the peer.
     fn send_entries(&mut self, effects: &mut Effects<Message>) {
         let Self { term, log, commit, limits, state: State::Leader(leading), .. } = self else { return };
         let round = leading.reads.newest();
@@ -175,8 +176,8 @@ impl Raft {
         }
     }
 
-    /// Checks the term of a peer's response, and records the contact and the echoed read round. Returns `false` if the caller must ignore the
-    /// response.
+    /// Checks the term of a peer's response, and records the contact and the echoed read round. Returns `false` if the caller must ignore
+    /// the response.
     pub(crate) fn accept_response(
         &mut self,
         from: NodeId,
@@ -219,9 +220,9 @@ impl Raft {
 
     /// Handles a peer's rejection of the append at `prev`, and probes further back.
     ///
-    /// The hint skips a whole conflicting term at a time. After `hint`, the peer has no entry with a term at or below the term of `prev`. After
-    /// the new probe position, this log has no entry with a term at or below `hint_term`. The logs therefore cannot match in between (thesis,
-    /// end of section 3.5).
+    /// The hint skips a whole conflicting term at a time. After `hint`, the peer has no entry with a term at or below the term of `prev`.
+    /// After the new probe position, this log has no entry with a term at or below `hint_term`. The logs therefore cannot match in between
+    /// (thesis, end of section 3.5).
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
         let (found, _) = self.log.last_within(hint, hint_term);
         let Some(peer) = self.peer_mut(from) else { return };
@@ -260,8 +261,8 @@ impl Raft {
         }
     }
 
-    /// Sends the periodic heartbeats, or steps down. The leader steps down if no quorum has responded within an election timeout (check-quorum;
-    /// thesis, section 6.2), or if its own disk is stalled, which would stop all commits (hashicorp/raft#503).
+    /// Sends the periodic heartbeats, or steps down. The leader steps down if no quorum has responded within an election timeout
+    /// (check-quorum; thesis, section 6.2), or if its own disk is stalled, which would stop all commits (hashicorp/raft#503).
     pub(crate) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let mut has_quorum = self.has_quorum_contact();
         has_quorum |= mutated("raft/leader-without-a-quorum");
@@ -325,8 +326,8 @@ impl Raft {
 
     /// Applies the commit rule: commits the highest entry of the current term that a quorum has stored durably, and all earlier entries.
     ///
-    /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and figure 3.7). The leader counts itself only
-    /// up to its own durable index.
+    /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and figure 3.7). The leader counts itself
+    /// only up to its own durable index.
     pub(crate) fn advance_leader_commit(&mut self, effects: &mut Effects<Message>) {
         let Self { node, log, membership, state: State::Leader(leading), scratch, .. } = self else { return };
         let held = |member| {

@@ -31,6 +31,7 @@ impl Raft {
         }
     }
 
+    /// Replaces the covered prefix of the log with the snapshot `mark`, and has the node restore the state machine.
     fn install(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
         let (now, index, generation) = (self.timers.now, mark.index, mark.generation);
         if generation.round > self.term.0 {
@@ -53,7 +54,8 @@ impl Raft {
         self.complete_reads(effects);
     }
 
-    /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes the peer.
+    /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes
+    /// the peer.
     pub(crate) fn on_snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         let Some(peer) = self.peer_mut(to) else { return };
         if matches!(peer.state, ProgressState::Snapshot) {

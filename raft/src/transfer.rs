@@ -28,6 +28,7 @@ impl Raft {
         self.handover.on_request(request, self.generation(), target, now, effects);
     }
 
+    /// Checks that this member is a leader that can start a transfer now, and returns the target.
     fn admit_transfer(&self, request: TransferRequest) -> Result<NodeId, Refusal> {
         if !matches!(self.state, State::Leader(_)) {
             return Err(Refusal::NotLeader);
@@ -59,8 +60,8 @@ impl Raft {
         }
     }
 
-    /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with each
-    /// heartbeat.
+    /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with
+    /// each heartbeat.
     pub(crate) fn retry_or_start_transfer(&mut self) {
         let State::Leader(leading) = &self.state else { return };
         if self.handover.is_in_progress() {

@@ -37,6 +37,7 @@ enum Tag {
     End,
 }
 
+/// The serializer that feeds a value into SHA-256.
 #[derive(Default)]
 struct Hasher {
     sha: Sha256,
@@ -80,7 +81,7 @@ struct Parts<'a> {
     unordered: Option<Box<Unordered>>,
 }
 
-/// The sum of the digests of all parts, which needs constant memory and is equal forevery order.
+/// The sum of the digests of all parts, which needs constant memory and is equal for every order.
 #[derive(Default)]
 struct Unordered {
     sum: [u128; 2],

@@ -81,6 +81,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
     }
 }
 
+/// Writes `state` as JSON. If the schema check finds a mismatch, first verifies that the state round-trips.
 fn write<T: Serialize + DeserializeOwned + 'static>(state: T, out: &mut dyn Write) -> io::Result<()> {
     let refused = |checked, error| io::Error::other(explain::<T>(checked, error));
     let Some(mismatch) = check(&state).map_err(|stop| refused(Err(stop), None))? else {

@@ -18,7 +18,7 @@ use crate::record::BODY_BYTES_MAX;
 
 /// A command, response or query that can be encoded as bytes.
 ///
-/// You do not need to implement this trait. It is implemented forevery type that is `Serialize + DeserializeOwned`, with the `postcard`
+/// You do not need to implement this trait. It is implemented for every type that is `Serialize + DeserializeOwned`, with the `postcard`
 /// format. Use [`Raw`] for your own encoding. The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
 ///
 /// Encoding rejects a value that would decode as a different value, for example because of `skip_serializing_if` or a skipped variant.
@@ -142,6 +142,7 @@ fn decode_equal<T: Serialize + DeserializeOwned>(
     }
 }
 
+/// Converts an error of the checking serializer, for a value of the type `name`.
 #[cold]
 fn stopped(name: &str, stop: Stop) -> PayloadError {
     match *stop.0 {
@@ -154,7 +155,8 @@ pub(crate) fn too_large() -> PayloadError {
     PayloadError(format!("it takes more than {BODY_BYTES_MAX} bytes"))
 }
 
-/// A postcard output that appends to `out` up to `end` bytes. The limit matters because a response may be 1,000 times as large as its command.
+/// A postcard output that appends to `out` up to `end` bytes. The limit matters because a response may be 1,000 times as large as its
+/// command.
 struct Appender<'a> {
     out: &'a mut BytesMut,
     end: usize,

@@ -20,8 +20,8 @@ pub enum Event<'a, M> {
         from: NodeId,
         /// The decoded message.
         message: M,
-        /// The entries sent with the message, in order. Only their checksums have been verified. An engine may take the bodies of the entries
-        /// that it writes to its log.
+        /// The entries sent with the message, in order. Only their checksums have been verified. An engine may take the bodies of the
+        /// entries that it writes to its log.
         entries: &'a mut [Entry],
     },
     /// A request to append an entry. The engine sets generation and index, and responds in the same step in [`Effects::proposals`].
@@ -33,9 +33,9 @@ pub enum Event<'a, M> {
     LeaseRead(ReadId),
     /// A request to change the membership, in as many steps as the engine needs.
     ///
-    /// The engine accepts or rejects the request in the same step. An accepted request gets a second outcome: [`Outcome::Completed`] once the
-    /// membership is active and committed, [`Outcome::Refused`] if the change was aborted with the voters unchanged, or [`Outcome::Unknown`].
-    /// The second outcome is guaranteed only if this member remains leader until the change ends.
+    /// The engine accepts or rejects the request in the same step. An accepted request gets a second outcome: [`Outcome::Completed`] once
+    /// the membership is active and committed, [`Outcome::Refused`] if the change was aborted with the voters unchanged, or
+    /// [`Outcome::Unknown`]. The second outcome is guaranteed only if this member remains leader until the change ends.
     ChangeMembership {
         /// The ID of the request.
         proposal: ProposalId,
@@ -63,12 +63,13 @@ pub enum Event<'a, M> {
     },
     /// All writes up to this sequence number are durable.
     Durable(WriteSeq),
-    /// The state machine has applied all entries up to this index. The node sends the event before a [`Tick`](Self::Tick), not forevery entry.
+    /// The state machine has applied all entries up to this index. The node sends the event before a [`Tick`](Self::Tick), not for every
+    /// entry.
     Applied(Index),
     /// Entries requested with [`Effects::send_entries`] were sent, to some or all of the peers. Precedes any other event.
     Sent(&'a [Sent]),
-    /// Entries requested with [`Effects::send_entries`] were not sent, because they first had to be read from disk. The engine should request
-    /// them again.
+    /// Entries requested with [`Effects::send_entries`] were not sent, because they first had to be read from disk. The engine should
+    /// request them again.
     Loaded {
         /// The peer that needs the entries.
         to: NodeId,

@@ -191,8 +191,8 @@ pub struct Setup<O> {
 pub struct Timing {
     /// The interval between a leader's heartbeats. 100 ms by default.
     pub heartbeat: Duration,
-    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be at least twice `heartbeat`, and should be
-    /// well above a round trip plus a slow fsync.
+    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be at least twice `heartbeat`, and should
+    /// be well above a round trip plus a slow fsync.
     pub election_timeout_min: Duration,
     /// The maximum time without leader contact before a follower campaigns. 2 s by default. Each timeout is drawn at random from the range.
     pub election_timeout_max: Duration,

@@ -172,7 +172,11 @@ mod tests {
         let (mut catch_up, current) = catch_up_of_node_4();
         assert_eq!(late(&mut catch_up, &current, 900, 99, 0), None);
         assert!(!catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, 1000, 100, 0), None, "there, and it took a timeout");
+        assert_eq!(
+            late(&mut catch_up, &current, 1000, 100, 0),
+            None,
+            "the round is complete, but took an election timeout"
+        );
         assert!(!catch_up.have_caught_up());
         assert_eq!(late(&mut catch_up, &current, 1500, 199, 0), None);
         assert!(!catch_up.have_caught_up(), "the second round ends at 200");
@@ -188,7 +192,7 @@ mod tests {
         assert_eq!(late(&mut catch_up, &current, 500, 100, 0), None);
         assert!(catch_up.have_caught_up());
         assert_eq!(late(&mut catch_up, &current, 2500, 200, 1000), None);
-        assert!(!catch_up.have_caught_up(), "it waits for others, and is gone");
+        assert!(!catch_up.have_caught_up(), "the member stopped responding after it caught up");
         assert_eq!(late(&mut catch_up.clone(), &current, 2600, 200, 0), None);
         assert_eq!(late(&mut catch_up, &current, 20_000, 200, 10_000), Some(NEW));
     }

@@ -53,9 +53,9 @@ impl ElectionTimers {
 
     /// Adjusts the timers of a member that restarts from its disk.
     ///
-    /// With leases, the member grants no vote for the minimum election timeout, because a leader's lease may depend on the member's responses
-    /// from before the restart (Ongaro's thesis, section 6.4.1). A sole voter campaigns as soon as it may vote: it waits only for the lease
-    /// that a removed leader may still hold.
+    /// With leases, the member grants no vote for the minimum election timeout, because a leader's lease may depend on the member's
+    /// responses from before the restart (Ongaro's thesis, section 6.4.1). A sole voter campaigns as soon as it may vote: it waits only for
+    /// the lease that a removed leader may still hold.
     pub fn resume(&mut self, has_leases: bool, is_only_voter: bool) {
         if has_leases {
             self.votes_from = self.now + self.timing.election_timeout_min;

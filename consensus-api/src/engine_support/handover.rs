@@ -123,8 +123,8 @@ impl Handover {
         true
     }
 
-    /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up to
-    /// date, and the message was not yet sent since the last heartbeat.
+    /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up
+    /// to date, and the message was not yet sent since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
         let transfer = self.transfer.as_mut().filter(|transfer| !transfer.asked)?;
         transfer.asked = is_ready(transfer.target);
@@ -198,7 +198,7 @@ mod tests {
             let reported = outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
             assert_eq!(reported, [Outcome::Refused(reason)]);
             assert!(!handover.is_in_progress() && handover.deadline() == Time::MAX);
-            assert_eq!(handover.began(), Some(Time::ZERO), "its target may yet come to lead");
+            assert_eq!(handover.began(), Some(Time::ZERO), "the target may still be elected");
         }
     }
 
@@ -223,7 +223,11 @@ mod tests {
     #[test]
     fn request_completes_once_next_leader_is_known() {
         let mut handover = requested();
-        assert_eq!(outcomes(|effects| handover.on_leader(THIS, THIS, effects)), [], "it is under way");
+        assert_eq!(
+            outcomes(|effects| handover.on_leader(THIS, THIS, effects)),
+            [],
+            "the transfer is in progress"
+        );
         handover.stop_leading();
         handover.stop_leading(); // after a failed campaign in between
         assert_eq!(handover.began(), None);

@@ -228,7 +228,11 @@ mod tests {
         let late = leader.change.find_late(at, (&timing, timeout), (LEADER, &leader.current), reached);
         assert_eq!((late, leader.step(late, true)), (None, Some(REQUEST)));
         assert_eq!((&leader.current, leader.change.is_written()), (&target, true));
-        assert_eq!((leader.step(None, false), leader.answers().len()), (None, 1), "not in force");
+        assert_eq!(
+            (leader.step(None, false), leader.answers().len()),
+            (None, 1),
+            "the membership is not in effect yet"
+        );
         assert_eq!((leader.step(None, true), leader.answers()[1]), (None, Outcome::Completed));
         assert!(!leader.change.is_in_progress());
     }

@@ -77,8 +77,8 @@ impl ReadQueue {
         self.lease_rounds.iter().rev().find(|(round, _)| *round <= echoed).map(|(_, at)| at.0)
     }
 
-    /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects other
-    /// candidates (Ongaro's thesis, section 6.4.1).
+    /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects
+    /// other candidates (Ongaro's thesis, section 6.4.1).
     ///
     /// The age is measured from the start of the round to the time of the current step, so a pause of this process only shortens the lease.
     pub fn proves_lease(&self, echoed: ReadRound, now: Time, lease: Duration) -> bool {
@@ -187,7 +187,7 @@ mod tests {
         assert!(reads.is_round_due());
         reads.was_asked(reads.newest());
         reads.push(ReadId(2), Index(1));
-        assert!(!reads.is_round_due(), "one is under way");
+        assert!(!reads.is_round_due(), "a round is in flight");
         assert_eq!(answered(&mut reads, 1, 1), [(1, 1)]);
         assert!(reads.is_round_due());
         reads.was_asked(ReadRound(0));

@@ -127,6 +127,7 @@ impl TrackedLog {
         seq
     }
 
+    /// Lowers the durable index and all pending writes for a truncation at `from`.
     fn forget_durable_from(&mut self, from: Index) {
         self.durable = self.durable.min(from.prev());
         if mutated("raft/replaced-write-counts") {
@@ -246,7 +247,7 @@ mod tests {
         log.made_durable(later);
         assert_eq!(log.durable(), Index(4));
         write(&mut log, &mut effects, [Op::TruncateFrom(Index(2))]);
-        assert_eq!(log.durable(), Index(1), "what is gone is not durable");
+        assert_eq!(log.durable(), Index(1), "truncated entries are not durable");
     }
 
     #[test]

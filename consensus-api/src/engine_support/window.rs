@@ -86,13 +86,13 @@ impl Window {
 
     /// Asserts that the window respects `limits`. Returns the number of invariants checked.
     pub fn check(&self, limits: &FlowLimits) -> u64 {
-        assert!(self.frames.len() <= limits.inflight_frames_max, "frames on their way keep to the limit");
+        assert!(self.frames.len() <= limits.inflight_frames_max, "the frames in flight are within the limit");
         let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
-        assert!(bytes == self.bytes, "every byte on its way is counted once");
+        assert!(bytes == self.bytes, "every byte in flight is counted once");
         let newest = self.frames.back().map_or(0, |frame| frame.bytes);
         assert!(
             bytes - newest < limits.inflight_bytes_max,
-            "bytes on their way keep to the limit, save for the last frame"
+            "the bytes in flight are within the limit, except for the last frame"
         );
         3
     }

@@ -86,8 +86,8 @@ impl Batch {
         self.ops.iter().map(|op| if let Op::Put(entry) = op { entry.record_len() } else { 0 }).sum()
     }
 
-    /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower watermark, or truncated entries. A truncation
-    /// itself stays in the batch, because it also removes entries of earlier batches.
+    /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower watermark, or truncated entries. A
+    /// truncation itself stays in the batch, because it also removes entries of earlier batches.
     pub fn push(&mut self, mut op: Op) {
         match &mut op {
             Op::HardState(_) => self.ops.retain(|old| !matches!(old, Op::HardState(_))),

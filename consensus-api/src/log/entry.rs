@@ -168,6 +168,7 @@ impl Commands {
         Self { remaining: count, body }
     }
 
+    /// Ends the iteration, and returns the error for a truncated body.
     fn broken(&mut self) -> RecordError {
         let left = std::mem::take(&mut self.remaining);
         RecordError::Body { commands_missing: left + 1 }
@@ -221,8 +222,9 @@ impl Commands {
     }
 }
 
+/// Returns the error for an `encode` implementation that shortened the buffer.
 fn shrunk() -> PayloadError {
-    PayloadError("to encode it took bytes away that were there before".to_owned())
+    PayloadError("`Payload::encode` removed bytes from its output buffer; it must only append".to_owned())
 }
 
 fn checked_len(bytes: usize) -> Result<u32, RecordError> {

@@ -9,7 +9,8 @@ use crate::{Index, NodeId, StoreId, quorum};
 
 mod encoding;
 
-/// The cluster configuration: voters and learners. Stored in [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in snapshots.
+/// The cluster configuration: voters and learners. Stored in [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in
+/// snapshots.
 ///
 /// During a change, [`outgoing`](Self::outgoing) holds the old voters. An engine uses the old voters in either of 2 ways:
 /// * Joint consensus: a quorum needs a majority of both the old and the new voters (Ongaro's thesis, section 4.3).
@@ -184,6 +185,7 @@ impl Membership {
         self.effective_from
     }
 
+    /// Applies `change` to the details of `node`, and drops details that become empty. Fails if `node` is not a member.
     fn update_info(
         &mut self,
         node: NodeId,
@@ -219,8 +221,8 @@ impl Membership {
         address.filter(|address| !address.is_empty())
     }
 
-    /// Returns the previous address of `node` while its move to [`address`](Self::address) is unconfirmed. The string is empty if the previous
-    /// address was unknown.
+    /// Returns the previous address of `node` while its move to [`address`](Self::address) is unconfirmed. The string is empty if the
+    /// previous address was unknown.
     pub fn moves_from(&self, node: NodeId) -> Option<&str> {
         self.info(node)?.address.split_once(MOVES_FROM).map(|(_, former)| former)
     }

@@ -99,7 +99,7 @@ fn demoted_voter_is_marked_returning_until_promoted() {
     assert_eq!((without.voters(), without.learners()), (&ids(&[1, 3])[..], &ids(&[2, 4])[..]));
     assert!(without.returns(two) && !without.returns(NodeId(4)));
     let between = Membership::new(ids(&[1, 3]), ids(&[1, 2, 3]), ids(&[2, 4])).unwrap();
-    assert!(between.with_member_info_of(&without).returns(two), "while the change is under way");
+    assert!(between.with_member_info_of(&without).returns(two), "the flag is kept during the change");
     let again = before.with_member_info_of(&without);
     assert!(!again.returns(two) && again.address(two) == Some("b"));
 }

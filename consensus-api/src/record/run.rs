@@ -91,8 +91,8 @@ fn head(before: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
 }
 
 impl<'a> Run<'a> {
-    /// Parses the run in `bytes`, which has `further` entries after the first entry. Verifies the checksum only if the run has a single entry;
-    /// [`each`](Self::each) verifies the checksums of a longer run.
+    /// Parses the run in `bytes`, which has `further` entries after the first entry. Verifies the checksum only if the run has a single
+    /// entry; [`each`](Self::each) verifies the checksums of a longer run.
     ///
     /// # Errors
     /// Returns a [`RecordError`] if the run is malformed.

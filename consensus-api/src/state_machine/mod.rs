@@ -26,8 +26,8 @@ use crate::{ApplyContext, ClusterId, Index, Payload};
 ///
 /// # Upgrades
 ///
-/// In a rolling upgrade, the log and the newest snapshot remain. A new version must therefore read what the old version wrote, and must write
-/// nothing that the members with the old version cannot read:
+/// In a rolling upgrade, the log and the newest snapshot remain. A new version must therefore read what the old version wrote, and must
+/// write nothing that the members with the old version cannot read:
 /// * Declare the version in [`machine_version`](Self::machine_version). The members agree on the lowest version that any member runs.
 /// * Add new variants **at the end** of the command enum, even if only to add a field, and return their version from
 ///   [`version_needed`](Self::version_needed). Until the last member is upgraded, the node rejects such commands and names that member.
@@ -116,9 +116,9 @@ pub trait StateMachine: Send + 'static {
     ///
     /// The node calls this method once, at startup. The node neither reapplies the entries up to the index nor restores a snapshot of them.
     ///
-    /// A persistent state machine must make each entry durable atomically, together with its index; [`apply_batch`](Self::apply_batch) gets the
-    /// commands of exactly 1 entry. Snapshots must include the index too. The node rejects client sessions, because their responses could not
-    /// be persisted with the state.
+    /// A persistent state machine must make each entry durable atomically, together with its index; [`apply_batch`](Self::apply_batch) gets
+    /// the commands of exactly 1 entry. Snapshots must include the index too. The node rejects client sessions, because their responses
+    /// could not be persisted with the state.
     #[doc(alias = "last_durable_index")]
     fn applied(&self) -> Option<Index> {
         None
@@ -147,8 +147,8 @@ pub trait StateMachine: Send + 'static {
     /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a disk or a future.
     ///
     /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it only computes, as
-    /// `snapshot_with_serde!(nonblocking)` does. The node then applies commands inline on its own task for as long as applying is fast, which
-    /// serves a small number of clients several times as fast.
+    /// `snapshot_with_serde!(nonblocking)` does. The node then applies commands inline on its own task for as long as applying is fast,
+    /// which serves a small number of clients several times as fast.
     ///
     /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts the election timeout causes an election.
     /// Return `true` if even a rare command can take that long. If the first result is `false`, the node calls this method again after each
@@ -214,8 +214,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns a digest of the whole state, or `None` by default. The node can be configured to compare the digests of replicas.
     ///
-    /// Equal states must give equal digests on every machine and in every version. This method runs periodically on the apply path and should
-    /// be cheap: update the digest with each command instead of hashing the whole state.
+    /// Equal states must give equal digests on every machine and in every version. This method runs periodically on the apply path and
+    /// should be cheap: update the digest with each command instead of hashing the whole state.
     fn digest(&self) -> Option<u64> {
         None
     }

@@ -33,7 +33,7 @@ pub struct RecoveredGroups {
 ///    the polling task.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a storage for groups",
-    note = "give the host one with `.storage(...)`: `FileLogs` or `MemoryLogs`; a `FileLog` holds a single group"
+    note = "pass `SharedFileLog` or `SharedMemoryLog` to the host's `.storage(...)`; a `FileLog` holds a single group"
 )]
 pub trait GroupStorage: Send + 'static {
     /// The log of one group.
@@ -67,9 +67,11 @@ pub trait GroupStorage: Send + 'static {
     /// Starts removing the log and the snapshots of `group`, if any. The host has dropped the log, and never removes [`GroupId::ZERO`].
     fn remove(&mut self, group: GroupId) -> LogRemoval;
 
-    /// Performs the work that the logs share: starts writing the submitted batches, and notifies each log of the batches that became durable.
+    /// Performs the work that the logs share: starts writing the submitted batches, and notifies each log of the batches that became
+    /// durable.
     ///
-    /// Appends to `overdue` the groups whose old entries prevent the storage from freeing space. The host makes those groups take a snapshot.
+    /// Appends to `overdue` the groups whose old entries prevent the storage from freeing space. The host makes those groups take a
+    /// snapshot.
     ///
     /// # Errors
     /// Returns a [`StorageError`] for a failure that affects all logs.

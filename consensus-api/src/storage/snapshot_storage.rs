@@ -10,7 +10,8 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The identity of a snapshot that another node sends.
 ///
-/// Equal values denote the same bytes, because a store holds 1 snapshot per mark. Snapshots of the same mark from different stores may differ.
+/// Equal values denote the same bytes, because a store holds 1 snapshot per mark. Snapshots of the same mark from different stores may
+/// differ.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(alias("install snapshot", "transfer"))]
 pub struct IncomingSnapshot {
@@ -26,8 +27,8 @@ pub struct IncomingSnapshot {
 ///
 /// # Contract
 ///
-/// 1. **All or nothing.** A snapshot is complete and durable once [`finish`](SnapshotWriter::finish) has returned. A crash at any earlier point
-///    leaves the previous snapshot in place.
+/// 1. **All or nothing.** A snapshot is complete and durable once [`finish`](SnapshotWriter::finish) has returned. A crash at any earlier
+///    point leaves the previous snapshot in place.
 /// 2. **Newest wins.** [`latest`](Self::latest) returns the finished snapshot with the highest index.
 /// 3. **Verified.** Reading corrupt data returns an error, never wrong bytes.
 /// 4. **Stable readers.** A newer snapshot does not invalidate the readers of an older snapshot.

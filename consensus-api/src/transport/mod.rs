@@ -66,8 +66,8 @@ pub enum TransportEvent {
     },
     /// The connection to this peer is established.
     Connected(NodeId),
-    /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames may have been dropped. The node holds back
-    /// what it can until the peer is connected again or sends a frame.
+    /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames may have been dropped. The node holds
+    /// back what it can until the peer is connected again or sends a frame.
     Unreachable(NodeId),
     /// A connection was rejected by this node or by the peer, for a reason that needs an operator's attention.
     Refused {
@@ -217,14 +217,15 @@ pub trait Transport: Send + 'static {
         let _ = (node, address);
     }
 
-    /// Adds a hint, possibly wrong, that `node` is at `address`. Until the next hint, the transport tries the address in addition to the known
-    /// addresses whenever it connects. A hint closes no connection. A transport that cannot identify the responding node ignores hints.
+    /// Adds a hint, possibly wrong, that `node` is at `address`. Until the next hint, the transport tries the address in addition to the
+    /// known addresses whenever it connects. A hint closes no connection. A transport that cannot identify the responding node ignores
+    /// hints.
     fn suggest_address(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 
-    /// Validates an address that an operator supplied for a member, before the address is stored in the membership. Returns the address in the
-    /// format that [`set_address`](Self::set_address) takes. The default accepts any address.
+    /// Validates an address that an operator supplied for a member, before the address is stored in the membership. Returns the address in
+    /// the format that [`set_address`](Self::set_address) takes. The default accepts any address.
     ///
     /// # Errors
     /// Returns a [`TransportError`] that names the problem and the expected format.
@@ -232,8 +233,8 @@ pub trait Transport: Send + 'static {
         Ok(address.to_owned())
     }
 
-    /// Returns the configured address at which peers reach this node, in the format of [`peers`](Self::peers). The members record the address
-    /// in the log if they reach the node there. Returns `None` if no address is configured, or the transport uses no addresses.
+    /// Returns the configured address at which peers reach this node, in the format of [`peers`](Self::peers). The members record the
+    /// address in the log if they reach the node there. Returns `None` if no address is configured, or the transport uses no addresses.
     fn advertised_address(&self) -> Option<String> {
         None
     }

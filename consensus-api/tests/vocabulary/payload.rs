@@ -25,7 +25,7 @@ fn values() -> impl Strategy<Value = Command> {
 
 fn encoded(value: &impl Payload) -> Bytes {
     let mut out = BytesMut::new();
-    value.encode(&mut out).expect("it has a byte form");
+    value.encode(&mut out).expect("the value can be encoded");
     out.freeze()
 }
 
@@ -57,7 +57,7 @@ proptest! {
     #[test]
     fn encode_appends_to_existing_bytes(value in values()) {
         let mut out = BytesMut::from(&b"head"[..]);
-        value.encode(&mut out).expect("it has a byte form");
+        value.encode(&mut out).expect("the value can be encoded");
         prop_assert_eq!(out, [b"head", &encoded(&value)[..]].concat());
     }
 
@@ -112,9 +112,9 @@ enum Ambiguous {
 fn encode_undecodable_value_fails() {
     for value in [Ambiguous::Number(5), Ambiguous::Text("five".to_owned())] {
         assert!(value.encode(&mut BytesMut::new()).is_err());
-        let refused = value.into_bytes().expect_err("nobody could apply it").to_string();
+        let refused = value.into_bytes().expect_err("the value does not decode").to_string();
         assert!(refused.contains("::Ambiguous`") && refused.contains("`untagged`"), "{refused}");
     }
-    let bytes = Command::Nothing.into_bytes().expect("nothing is left of those before");
+    let bytes = Command::Nothing.into_bytes().expect("the earlier failures leave nothing in the buffer");
     assert_eq!(bytes, encoded(&Command::Nothing));
 }

@@ -35,7 +35,7 @@ impl Gated {
     }
 
     fn finish_write(&self, result: io::Result<()>) {
-        let gate = self.seen(|seen| seen.gate.take()).expect("a write is under way");
+        let gate = self.seen(|seen| seen.gate.take()).expect("a write is in progress");
         gate.send(result).expect("the write waits");
     }
 
@@ -133,7 +133,7 @@ fn writes_run_sequentially_in_order() {
     assert_eq!(fixture.log.started(), [batch(1), batch(4)]);
     fixture.log.finish_write(Ok(()));
     assert_eq!(durable(fixture.poll()), 4);
-    assert!(fixture.poll().is_pending(), "there is no news");
+    assert!(fixture.poll().is_pending(), "no further write became durable");
 }
 
 #[test]

@@ -89,7 +89,10 @@ fn change_before_first_commit_of_term_is_rejected() {
     cluster.run(LONG);
     assert!(cluster.is_completed(2, removal));
     cluster.restart(1);
-    assert!(cluster.engine(1).membership().contains(NodeId(5)), "it still holds its own");
+    assert!(
+        cluster.engine(1).membership().contains(NodeId(5)),
+        "node 1 still holds its uncommitted membership"
+    );
     cluster.run(LONG);
     assert!(!cluster.is_completed(2, lost));
     let never = committed_memberships(&cluster).iter().all(|membership| !membership.contains(NodeId(5)));
@@ -140,7 +143,7 @@ fn removed_member_reconnecting_does_not_disrupt_leader() {
     cluster.run_without(LONG, &[3]);
     assert!(cluster.is_completed(1, change));
     let term = cluster.round(1);
-    assert_eq!(cluster.voters(3), [1, 2, 3], "it knows of nothing");
+    assert_eq!(cluster.voters(3), [1, 2, 3], "node 3 has not learned of its removal");
     cluster.run(Duration::from_secs(20));
     assert_eq!((cluster.leader(), cluster.round(1), cluster.round(2)), (Some(1), term, term));
     for to in 1..=2 {
@@ -173,7 +176,7 @@ fn removed_member_learns_of_removal_and_stops_campaigning() {
     cluster.run(LONG);
     assert!(cluster.is_completed(1, change));
     assert_eq!((cluster.voters(3), cluster.role(3)), (vec![1, 2], Role::Learner));
-    assert_eq!(cluster.commit(3), cluster.commit(1), "down to the commit of its removal");
+    assert_eq!(cluster.commit(3), cluster.commit(1), "node 3 learns that its removal is committed");
     assert_eq!(cluster.engine(3).deadline(), Time::MAX);
     cluster.drop_all();
     cluster.run(LONG);
@@ -195,7 +198,7 @@ fn joint_membership_across_leaders_is_left_exactly_once() {
         cluster.run(3 * timing().election_timeout_max);
         cluster.restart(1);
         cluster.run(3 * timing().election_timeout_max);
-        let leader = cluster.leader().expect("someone leads");
+        let leader = cluster.leader().expect("a leader is elected");
         assert!(!cluster.engine(leader).membership().is_joint(), "stopped after {stop_after}");
         let committed = committed_memberships(&cluster);
         let joint = committed.iter().filter(|membership| membership.is_joint()).count();
@@ -222,7 +225,7 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
     assert_eq!((cluster.voters(3), cluster.engine(2).membership().is_joint()), (vec![2, 4], true));
     cluster.crash(1);
     cluster.run(6 * timing().election_timeout_max);
-    let leader = cluster.leader().expect("node 3 was elected, and handed over");
+    let leader = cluster.leader().expect("node 3 was elected and transferred leadership");
     assert_eq!((cluster.voters(leader), cluster.commit(leader)), (vec![2, 4], cluster.last(leader)));
     assert!(matches!(leader, 2 | 4));
 }
@@ -239,11 +242,7 @@ fn change_resumes_from_snapshot_with_joint_membership() {
     assert_eq!(cluster.engine(2).membership(), &joint);
     cluster.elect(1);
     let settled = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few");
-    assert_eq!(
-        cluster.engine(1).membership(),
-        &settled,
-        "and a member that loses its vote may stay to learn"
-    );
+    assert_eq!(cluster.engine(1).membership(), &settled, "an outgoing voter may remain as a learner");
     assert_eq!(cluster.role(3), Role::Learner);
 }
 
@@ -283,7 +282,7 @@ fn addresses_and_stores_follow_members_through_changes() {
     assert!(cluster.is_completed(1, change));
     let membership = cluster.engine(4).membership();
     assert_eq!((membership.address(NodeId(4)), membership.address(NodeId(2))), (Some("d:1"), Some("b:1")));
-    assert_eq!(membership.store(NodeId(3)), None, "it went with its member");
+    assert_eq!(membership.store(NodeId(3)), None, "the store was removed with its member");
 }
 
 /// A learner that needs a snapshot receives the snapshot before it is promoted.

@@ -63,7 +63,7 @@ fn stale_suffix_is_not_committed_by_empty_append() {
     let (commit, round) = (Index(9), ReadRound(0));
     let append = Body::Append { prev: Index(3), prev_generation: leader_of(1), commit, round };
     inject(&mut cluster, 1, 3, 3, append, &[]);
-    assert_eq!(cluster.commit(3), 3, "the message vouches for entries up to 3");
+    assert_eq!(cluster.commit(3), 3, "the message proves a match only up to index 3");
     inject(&mut cluster, 1, 3, 3, Body::Heartbeat { commit, commit_generation: generation, round }, &[]);
     inject(&mut cluster, 1, 3, 3, Body::Commit { commit, commit_generation: generation }, &[]);
     assert_eq!(cluster.commit(3), 3, "its entry 9 is not the one that is committed");

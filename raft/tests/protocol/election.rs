@@ -19,6 +19,7 @@ pub(crate) fn vote_request(pre: bool, last: u64, last_term: u64) -> Body {
     Body::RequestVote { candidacy, last: Index(last), last_term: Term(last_term) }
 }
 
+/// Completes the writes of the member `from`, and returns whether it has granted a vote.
 pub(crate) fn granted(cluster: &mut Cluster, from: u64) -> bool {
     cluster.complete_writes(from);
     !cluster.take(|packet| packet.from == from && is_granted_vote(packet)).is_empty()
@@ -39,7 +40,7 @@ fn sole_voter_is_elected_immediately() {
 fn election_with_5_voters_yields_stable_leader() {
     let mut cluster = Cluster::new(5);
     cluster.run(Duration::from_secs(8));
-    let leader = cluster.leader().expect("someone leads");
+    let leader = cluster.leader().expect("a leader is elected");
     let term = cluster.round(leader);
     cluster.run(Duration::from_secs(20));
     assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), term));
@@ -264,7 +265,7 @@ fn member_connected_late_campaigns_early() {
 #[test]
 fn restarted_follower_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
-    let leader = cluster.leader().expect("someone leads");
+    let leader = cluster.leader().expect("a leader is elected");
     let (term, follower) = (cluster.round(leader), leader % 3 + 1);
     cluster.restart(follower);
     cluster.run_without(timing().heartbeat * 3, &[leader]);

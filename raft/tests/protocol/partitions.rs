@@ -6,8 +6,8 @@ use testkit::protocol::{Links, one_timeout, timing};
 
 use crate::Cluster;
 
-/// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is behind. With 3 members, the hub votes for
-/// the remaining member. With 5, only the hub reaches a quorum but gets no votes, so there is no leader until another link is restored.
+/// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is behind. With 3 members, the hub votes
+/// for the remaining member. With 5, only the hub reaches a quorum but gets no votes, so there is no leader until another link is restored.
 #[test]
 fn constrained_election_never_elects_stale_hub() {
     for count in [3, 5] {
@@ -19,7 +19,7 @@ fn constrained_election_never_elects_stale_hub() {
                 assert_eq!(cluster.until_committed(&star), None, "no member can lead");
                 star = star.and(Links::between([(3, 4)]));
             }
-            let (leader, took) = cluster.until_committed(&star).expect("someone leads");
+            let (leader, took) = cluster.until_committed(&star).expect("a leader is elected");
             println!("engine raft, constrained, {count} members: node {leader} leads after {took:?}");
             let holds_the_newest = leader == 3 || (count, leader) == (5, 4);
             assert!(holds_the_newest, "the leader lacks entries: {leader}");

@@ -130,7 +130,7 @@ fn follower_quorum_commits_before_leader_write() {
     let mut pair = Cluster::led(2);
     pair.hung.insert(1);
     pair.write(1);
-    assert_eq!(pair.commit(1), 1, "one follower of two members is none");
+    assert_eq!(pair.commit(1), 1, "1 of 2 voters is not a quorum");
 }
 
 /// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in order. Only the last write is for the
@@ -195,7 +195,7 @@ fn overwritten_proposal_is_aborted() {
     assert_eq!(cluster.role(2), Role::Leader);
     cluster.propose(2);
     cluster.run(timing().heartbeat * 3);
-    let (settled, commit) = *cluster.member(1).settled.last().expect("it hears of the later leader");
+    let (settled, commit) = *cluster.member(1).settled.last().expect("node 1 learns of the later leader");
     assert!(settled > generation && commit >= Index(2));
     assert!(cluster.committed.values().all(|entry| entry.proposal != proposal));
 }

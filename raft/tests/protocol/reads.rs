@@ -111,7 +111,7 @@ fn read_completes_without_further_appends_or_timer() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.read(1, 1);
-    assert!(cluster.packets.iter().all(|packet| !is_heartbeat(packet)), "entries are on their way");
+    assert!(cluster.packets.iter().all(|packet| !is_heartbeat(packet)), "entries are in flight");
     cluster.settle();
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)), "no clock moved");
 }

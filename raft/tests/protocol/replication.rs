@@ -18,6 +18,7 @@ fn limits(frames: usize, bytes: usize) -> FlowLimits {
     FlowLimits { inflight_frames_max: frames, inflight_bytes_max: bytes, frame_bytes_max: 1 << 20 }
 }
 
+/// Returns a cluster of `count` voters with the flow control `limits`, led by node 1.
 fn limited(count: u64, limits: FlowLimits) -> Cluster {
     let mut cluster = Cluster::new(count);
     cluster.limits = limits;

@@ -141,7 +141,7 @@ fn snapshot_is_not_acknowledged_before_mark_is_durable() {
     cluster.receive_snapshot((1, 3), 9, generation, &initial_members);
     assert!(cluster.packets.is_empty());
     cluster.restart(3);
-    assert_eq!(cluster.commit(3), 0, "the crash took mark and compaction together");
+    assert_eq!(cluster.commit(3), 0, "the crash lost the mark and the compaction together");
 }
 
 /// A new leader does not know the old leader's match index. If the old leader is unreachable, probing must not fall back to the first entry.

@@ -75,5 +75,5 @@ fn highest_priority_voter_becomes_leader() {
     assert_eq!(cluster.leader(), Some(3));
     let term = cluster.round(3);
     cluster.run(Duration::from_secs(30));
-    assert_eq!((cluster.leader(), cluster.round(3)), (Some(3), term), "and there it stays");
+    assert_eq!((cluster.leader(), cluster.round(3)), (Some(3), term), "the leader is stable");
 }

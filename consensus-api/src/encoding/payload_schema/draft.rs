@@ -37,6 +37,7 @@ pub(super) struct Enum {
     pub(super) is_given_up: bool,
 }
 
+/// The search state for the variants of an enum.
 #[derive(Default)]
 pub(super) struct Variants {
     /// The declared number of variants. Aliases can make the number too high.
@@ -48,6 +49,7 @@ pub(super) struct Variants {
 }
 
 impl Draft {
+    /// Returns whether the enum has unrecorded variants that can be recorded now.
     pub(super) fn has_more(&self, it: &Enum) -> bool {
         !it.is_open && !it.is_given_up && self.rules[it.rule].len() < self.variants[it.name].count
     }
@@ -74,6 +76,7 @@ impl Draft {
         self.within.clear();
     }
 
+    /// Sets `path` to the variants of the enclosing enums that lead to the enum `target`.
     pub(super) fn find_path_to(&mut self, target: Option<usize>) {
         self.path.clear();
         let mut next = target;
@@ -83,6 +86,7 @@ impl Draft {
         }
     }
 
+    /// Marks the rule of the enum `target` as unknown, because its remaining variants cannot be reached.
     pub(super) fn give_up(&mut self, target: usize) {
         self.enums[target].is_given_up = true;
         self.rules[self.enums[target].rule].clear();

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 /// The grammar of a type's postcard encoding, as far as it could be derived.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
 pub struct PayloadSchema {
-    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for an enum, and otherwise a single sequence.
-    /// An empty rule is unknown.
+    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for an enum, and otherwise a single
+    /// sequence. An empty rule is unknown.
     rules: Vec<Vec<Sequence>>,
 }
 
@@ -127,6 +127,7 @@ impl PayloadSchema {
         self.rules.get(usize::from(rule)).map(Vec::as_slice).filter(|variants| !variants.is_empty())
     }
 
+    /// Advances `bytes` past a value that follows `variant` of `rule`.
     fn skip_rule(&self, rule: u16, variant: u64, bytes: &mut &[u8], depth: u32) -> Result<(), ParseStop> {
         let variants = self.rule(rule).filter(|_| depth <= DEPTH_MAX).ok_or(ParseStop::Undetermined)?;
         let variant = usize::try_from(variant).ok().and_then(|variant| variants.get(variant));
@@ -136,6 +137,7 @@ impl PayloadSchema {
             .try_for_each(|part| self.skip(*part, bytes, depth + 1))
     }
 
+    /// Advances `bytes` past `part`.
     fn skip(&self, part: Part, bytes: &mut &[u8], depth: u32) -> Result<(), ParseStop> {
         match part {
             Part::Bool | Part::I8 | Part::U8 => skip_bytes(bytes, 1),

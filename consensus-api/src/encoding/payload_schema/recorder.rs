@@ -71,6 +71,7 @@ struct Position {
     depth: u32,
 }
 
+/// The deserializer that returns placeholders and records each request in the draft.
 struct Recorder<'a> {
     draft: &'a mut Draft,
     position: Position,
@@ -327,6 +328,7 @@ impl<'de> MapAccess<'de> for Parts<'_> {
     }
 }
 
+/// Access to the variant with the index `at` of the enum `name`.
 struct Variant<'a> {
     name: &'static str,
     at: usize,

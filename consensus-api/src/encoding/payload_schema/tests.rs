@@ -1,4 +1,4 @@
-//! Tests of [`PayloadSchema`]: which changes to a type change its schema, and that deriving terminates forevery type.
+//! Tests of [`PayloadSchema`]: which changes to a type change its schema, and that deriving terminates for every type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -14,7 +14,7 @@ use super::*;
 macro_rules! schema_of {
     ($($definition:tt)+) => {{
         #[derive(Deserialize)]
-        #[allow(dead_code, reason = "only its form counts")]
+        #[allow(dead_code, reason = "only its schema is used")]
         $($definition)+
         PayloadSchema::of::<Command>()
     }};
@@ -28,7 +28,7 @@ fn reads(first: &PayloadSchema, second: &PayloadSchema) -> [Reads; 2] {
 #[test]
 fn schema_of_types_with_equal_encoding_is_equal() {
     #[derive(Deserialize)]
-    struct Id(#[allow(dead_code, reason = "only its form counts")] u64);
+    struct Id(#[allow(dead_code, reason = "only its schema is used")] u64);
     let first = schema_of!(
         struct Command {
             job: String,
@@ -148,7 +148,7 @@ fn schema_compares_variants_of_nested_enums() {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-#[allow(dead_code, reason = "only its form counts")]
+#[allow(dead_code, reason = "only its schema is used")]
 enum Untagged {
     Number(u64),
 }
@@ -157,7 +157,7 @@ enum Panics {}
 
 impl<'de> Deserialize<'de> for Panics {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        panic!("the author did not think of this")
+        panic!("deserializing a placeholder panics")
     }
 }
 
@@ -197,7 +197,7 @@ struct Tree {
 }
 
 #[derive(Deserialize)]
-#[allow(dead_code, reason = "only its form counts")]
+#[allow(dead_code, reason = "only its schema is used")]
 enum Endless {
     Of(Box<Endless>, Box<Endless>),
 }

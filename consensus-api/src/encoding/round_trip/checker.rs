@@ -47,6 +47,7 @@ impl<F: Flavor> Checker<F> {
         }
     }
 
+    /// Returns the error for a value that certainly does not decode.
     #[cold]
     pub(super) fn refuse(&self, cause: Cause) -> Stop {
         Stop::refused(Mismatch { cause, place: self.place, format: self.format })
@@ -111,6 +112,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         self.checker.format == Format::Json
     }
 
+    /// Checks that the schema expects `scalar` at this position.
     #[inline]
     fn expect(&mut self, scalar: Scalar) -> Result<(), Stop> {
         match self.node {
@@ -119,6 +121,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         }
     }
 
+    /// Checks a float. JSON cannot represent NaN or infinity.
     #[inline]
     fn float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), Stop> {
         if !is_finite && self.is_json() {

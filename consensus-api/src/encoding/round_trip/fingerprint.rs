@@ -35,6 +35,7 @@ impl Hasher for Mixer {
     }
 }
 
+/// The serializer that computes the fingerprint of a value.
 struct Fingerprint {
     format: Format,
     ordered: Mixer,

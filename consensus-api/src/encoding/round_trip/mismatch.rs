@@ -108,6 +108,7 @@ impl fmt::Display for Mismatch {
 #[derive(Debug)]
 pub(crate) struct Stop(pub(crate) Box<Reason>);
 
+/// The content of a [`Stop`].
 #[derive(Debug)]
 pub(crate) enum Reason {
     /// The output accepts no more bytes.

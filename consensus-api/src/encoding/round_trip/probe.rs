@@ -61,6 +61,7 @@ const TEXTS: [&str; 6] =
 /// The maximum number of deserializer calls per attempt, which bounds the placeholder of a recursive type.
 const CALLS_MAX: u32 = 1_000;
 
+/// Returns what `T` requests from its deserializer at the end of `path`. Retries with other placeholder strings if necessary.
 pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Observation {
     let mut observation = Observation::default();
     for text in TEXTS {
@@ -86,6 +87,7 @@ struct Run {
     is_text_used: Cell<bool>,
 }
 
+/// The deserializer that follows a path, or produces a placeholder.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     run: &'a Run,

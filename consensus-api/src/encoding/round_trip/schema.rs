@@ -1,7 +1,7 @@
 //! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of fields and variants.
 //!
-//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast, [`PayloadSchema`](crate::PayloadSchema) has
-//! no names and is sent to other members, so its recording must not change.
+//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast, [`PayloadSchema`](crate::PayloadSchema)
+//! has no names and is sent to other members, so its recording must not change.
 
 use std::any::TypeId;
 use std::cell::RefCell;

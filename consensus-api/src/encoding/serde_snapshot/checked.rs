@@ -57,6 +57,7 @@ struct Reader {
 /// The reader of each state type. The registry is global because `SerdeSnapshot<S>` requires only `S: Serialize` and cannot gain a field.
 static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
 
+/// Adds the reader of `S` to [`READERS`], so that snapshots of `S` are checked against `Deserialize`.
 pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
     let read_back =
         |mut bytes: &[u8]| fingerprint(&SerdeSnapshot::<S>::read_from(&mut bytes).ok()?, Format::Postcard);
@@ -73,6 +74,7 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
     }
 }
 
+/// Writes `state` with postcard. If the schema check finds a mismatch, also verifies that the state round-trips.
 pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
     let reader = READERS.lock().unwrap_or_else(PoisonError::into_inner).get(&TypeId::of::<S>()).copied();
     let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
@@ -104,6 +106,7 @@ pub(crate) fn write_checked<S: Serialize>(
     checker::write(state, schema, format, Sink { out, failed })
 }
 
+/// A postcard output that writes to `out`, and stores an I/O error in `failed`.
 struct Sink<'a> {
     out: &'a mut dyn Write,
     failed: &'a mut Option<io::Error>,

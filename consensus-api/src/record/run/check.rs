@@ -77,6 +77,7 @@ impl Fixed {
         self.add(32, short(head, 10));
     }
 
+    /// Adds `more` to the little-endian `u64` at the offset `at`.
     fn add(&mut self, at: usize, more: u16) {
         let field = &mut self.0[at..at + 8];
         let sum = field

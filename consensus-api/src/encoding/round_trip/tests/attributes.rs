@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::Prng;
 
+/// A type that can generate random values of itself.
 pub(super) trait Random {
     fn random(prng: &mut Prng) -> Self;
 }
