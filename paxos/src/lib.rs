@@ -146,7 +146,6 @@
 //! | `multi::phase_one` | phase 1: reports, and the values adopted from them |
 //! | `multi::proposer`, `accepts`, `peer`, `slots` | phase 2: what to send to whom, what is chosen |
 //! | `multi::proposals` | clients' proposals that wait for a slot |
-//! | `multi::steady` | the end of a proposer's step, and what a leader can skip of it |
 //! | `multi::following` | the acceptor's side |
 //! | `multi::learner`, `supply` | learning chosen slots, and entries to send to others |
 //! | `multi::configurations`, `change` | which voters decide about which slot; how they are changed |

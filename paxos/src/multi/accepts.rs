@@ -31,7 +31,7 @@ impl MultiPaxos {
 
     /// Sends a leader's proposals as far as windows allow.
     #[inline]
-    pub(super) fn send_accepts(&mut self, effects: &mut Effects<Message>) {
+    fn send_accepts(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
         if leading.peers.iter().any(|peer| peer.lacks_proposals(self.log.last())) {
             self.send_unsent(effects);

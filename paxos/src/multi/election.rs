@@ -214,7 +214,6 @@ impl MultiPaxos {
             leading.reads.refuse_all(effects);
             self.change.stop_leading(false, effects);
             self.handover.stop_leading();
-            self.is_steady = false;
             self.timers.draw_election();
         }
     }

@@ -24,10 +24,6 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
     paxos.chosen_state().check(&mut laws);
     laws.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
-    laws.hold(
-        !paxos.is_steady || paxos.has_only_proposals(),
-        "a steady leader has only proposals to work on",
-    );
     laws.hold(paxos.given_up <= promised, "only ballots below a promised one are given up");
     for membership in paxos.configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
         check_quorums(paxos.quorums, membership, &mut laws);

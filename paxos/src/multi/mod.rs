@@ -19,7 +19,6 @@ mod rest;
 mod slots;
 mod snapshot;
 mod start;
-mod steady;
 mod supply;
 mod transfer;
 mod watermark;
@@ -40,7 +39,6 @@ use self::configurations::Configurations;
 use self::election::PreElection;
 use self::following::Following;
 use self::proposer::Leadership;
-use self::steady::Impact;
 use self::watermark::Watermark;
 use crate::acceptor::Acceptor;
 use crate::chosen::{Learner, Supplies};
@@ -77,8 +75,6 @@ pub struct MultiPaxos {
     watermark: Watermark,
 
     state: State,
-    /// Whether this member is known to [have only proposals](Self::has_only_proposals) to work on.
-    is_steady: bool,
     /// The change of membership that this leader carries out.
     change: MembershipChange,
     handover: Handover,
@@ -116,8 +112,6 @@ impl Engine for MultiPaxos {
 
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
         self.timers.now = self.timers.now.max(now);
-        let impact = Impact::of(&event, self.commit);
-        self.is_steady &= impact != Impact::Any;
         match event {
             Event::Message { from, message, entries } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
@@ -146,7 +140,7 @@ impl Engine for MultiPaxos {
             Event::Sent(sent) => {
                 sent.iter().for_each(|sent| self.on_sent(sent));
                 let has_sent_all = sent.iter().all(|sent| sent.last == self.log.last());
-                if has_sent_all && (self.is_steady || !self.supplies.are_wanted()) {
+                if has_sent_all && !self.supplies.are_wanted() {
                     return; // no more is to be sent
                 }
             }
@@ -164,11 +158,8 @@ impl Engine for MultiPaxos {
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
         }
-        if self.is_steady {
-            while impact == Impact::Vote && self.advance_chosen(effects) {}
-            self.send_accepts(effects);
-        } else if matches!(self.state, State::Proposing(_)) {
-            self.end_proposers_step(effects);
+        if matches!(self.state, State::Proposing(_)) {
+            self.finish_proposer_step(effects);
         } else {
             self.supply_what_is_wanted(effects);
         }
@@ -297,6 +288,16 @@ impl MultiPaxos {
     /// The highest ballot this member has promised.
     pub fn promised(&self) -> Generation {
         self.acceptor.promised()
+    }
+
+    /// Advances all work of a proposer after an event: phase 1, the commit index, reads, membership change, transfer and replication.
+    fn finish_proposer_step(&mut self, effects: &mut Effects<Message>) {
+        self.propose_what_is_left(effects);
+        while self.advance_chosen(effects) {}
+        self.answer_reads(effects);
+        self.drive_change(effects);
+        self.drive_transfer(effects);
+        self.send_what_is_due(effects);
     }
 
     fn on_tick(&mut self, effects: &mut Effects<Message>) {

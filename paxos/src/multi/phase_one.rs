@@ -238,7 +238,7 @@ impl MultiPaxos {
     }
 
     /// Whether nothing is chosen in the next slot, and nothing was left there.
-    pub(super) fn is_next_slot_free(&self, leading: &Leadership) -> bool {
+    fn is_next_slot_free(&self, leading: &Leadership) -> bool {
         leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto
     }
 

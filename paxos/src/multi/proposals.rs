@@ -10,17 +10,11 @@ impl MultiPaxos {
     /// Takes an entry, to be proposed in the next free slot.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let (proposal, ballot) = (entry.proposal, self.acceptor.promised());
-        let goes_at_once = self.is_steady
-            && matches!(&self.state, State::Proposing(leading) if self.is_in_window(leading.next));
         let outcome = match &mut self.state {
             State::Proposing(leading) if leading.barrier().is_some() && !self.handover.is_under_way() => {
                 if entry.kind == EntryKind::Membership {
                     Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
-                } else if goes_at_once {
-                    self.propose(entry, effects);
-                    Outcome::Accepted(ballot)
                 } else {
-                    self.is_steady = false;
                     leading.queue.push_back(entry);
                     self.propose_queued(effects);
                     Outcome::Accepted(ballot)

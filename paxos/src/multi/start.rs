@@ -53,7 +53,6 @@ pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Mul
         given_up: Generation::ZERO,
         watermark: Watermark::new(commit),
         state: State::Following(Following::default()),
-        is_steady: false,
         change: MembershipChange::default(),
         handover: Handover::default(),
         supplies: Supplies::default(),
