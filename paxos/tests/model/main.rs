@@ -8,12 +8,14 @@
 //! QUORATE_BALLOTS=3 cargo test --profile proof -p quorate-paxos --test model -- --ignored --nocapture
 //! ```
 
-mod cluster;
+#[path = "../common/member.rs"]
+mod member;
+mod state;
 
 use std::collections::HashSet;
 use std::time::Instant;
 
-use cluster::{Bounds, Cluster};
+use state::{Bounds, ModelState};
 
 /// What a search saw.
 struct Seen {
@@ -27,23 +29,23 @@ struct Seen {
 
 /// Goes through everything that may happen, breadth first. Panics when two values are chosen.
 fn search(bounds: &Bounds) -> Seen {
-    let start = Cluster::new(bounds);
+    let start = ModelState::new(bounds);
     let mut known = HashSet::from([start.fingerprint()]);
     let mut seen = Seen { states: 1, steps: 0, depth: 0, chosen: HashSet::new(), ended: 0 };
     let mut level = vec![start];
     while !level.is_empty() {
         let mut next = Vec::new();
         for state in level {
-            for choice in state.choices(bounds) {
+            for transition in state.transitions(bounds) {
                 let mut after = state.clone();
                 seen.steps += 1;
-                if !after.choose(&choice, bounds) {
+                if !after.apply(&transition, bounds) {
                     continue;
                 }
                 if known.insert(after.fingerprint()) {
                     after.check();
                     seen.chosen.extend(after.chosen().map(<[u8]>::to_vec));
-                    seen.ended += usize::from(after.is_answered());
+                    seen.ended += usize::from(after.has_response());
                     next.push(after);
                 }
             }

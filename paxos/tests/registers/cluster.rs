@@ -4,25 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
-    After, Batch, Effects, Entry, Index, LogSummary, Membership, Message as _, NodeId, Op, Outgoing, StoreId,
-    Time, WriteSeq,
-};
-use quorate_paxos::register::{
-    self, Answer, Body, Change, ChangeId, Ending, Message, Registers, RequestId, Timeouts,
-};
+use consensus_api::{Batch, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq};
+use quorate_paxos::register::{self, Answer, Body, Change, ChangeId, Ending, Message, RequestId, Timeouts};
 
-pub(crate) struct Member {
-    pub(crate) core: Registers,
-    pub(crate) effects: Effects<Message>,
-    pub(crate) held: Vec<(WriteSeq, Outgoing<Message>)>,
-    pub(crate) pending: Vec<(WriteSeq, Batch)>,
-    pub(crate) disk: BTreeMap<Index, Entry>,
-    pub(crate) outline: LogSummary,
-    pub(crate) store: StoreId,
-    pub(crate) now: Time,
-    pub(crate) incarnation: u64,
-}
+use crate::member::Member;
 
 /// A request, from when it was asked to how it ended.
 #[derive(Clone, Debug)]
@@ -38,6 +23,8 @@ pub(crate) struct Asked {
 
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
+    /// Number of starts of each member.
+    incarnations: Vec<u64>,
     /// From whom, to whom, what, and from which disk.
     pub(crate) packets: Vec<(NodeId, NodeId, Message, StoreId)>,
     pub(crate) asked: Vec<Asked>,
@@ -45,20 +32,9 @@ pub(crate) struct Cluster {
     pub(crate) dice: u64,
 }
 
-type Disk<'a> = (StoreId, &'a LogSummary, &'a BTreeMap<Index, Entry>);
-
-fn recover(
-    id: usize,
-    count: usize,
-    (store, outline, disk): Disk<'_>,
-    now: Time,
-    incarnation: u64,
-) -> Registers {
-    let voters = Membership::of_voters((1..=count as u64).map(NodeId)).expect("a few members");
-    let entries: Vec<Entry> = disk.values().cloned().collect();
-    let (keeper, start) =
-        ((NodeId(id as u64 + 1), store), (Timeouts::default(), now, incarnation << 8 | id as u64));
-    Registers::recover(keeper, voters, (outline, &entries), start).expect("a sound journal")
+/// Returns a random seed that differs between members and between incarnations.
+fn seed_of(node: usize, incarnation: u64) -> u64 {
+    incarnation << 8 | node as u64
 }
 
 impl Cluster {
@@ -70,20 +46,10 @@ impl Cluster {
     }
 
     pub(crate) fn not_bootstrapped(count: usize, seed: u64) -> Self {
-        let store = |id| StoreId(id as u128 + 1);
-        let member = |id| Member {
-            core: recover(id, count, (store(id), &LogSummary::default(), &BTreeMap::new()), Time(0), 1),
-            effects: Effects::new(),
-            held: Vec::new(),
-            pending: Vec::new(),
-            disk: BTreeMap::new(),
-            outline: LogSummary::default(),
-            store: store(id),
-            now: Time(0),
-            incarnation: 1,
-        };
-        let members = (0..count).map(member).collect();
-        Self { members, packets: Vec::new(), asked: Vec::new(), moment: 0, dice: seed }
+        let member =
+            |id| Member::new(id, count, StoreId(id as u128 + 1), Timeouts::default(), seed_of(id, 1));
+        let (members, incarnations) = ((0..count).map(member).collect(), vec![1; count]);
+        Self { members, incarnations, packets: Vec::new(), asked: Vec::new(), moment: 0, dice: seed }
     }
 
     pub(crate) fn roll(&mut self, below: u64) -> u64 {
@@ -94,7 +60,7 @@ impl Cluster {
     pub(crate) fn ask(&mut self, node: usize, key: &'static str, change_id: u128, change: Change) -> usize {
         let request = self.asked.len();
         let (key, change_id) = (Bytes::from_static(key.as_bytes()), ChangeId(change_id));
-        let incarnation = self.members[node].incarnation;
+        let incarnation = self.incarnations[node];
         self.moment += 1;
         let at = self.moment;
         let again = self.asked.iter().any(|it| it.change_id == change_id);
@@ -118,59 +84,29 @@ impl Cluster {
     pub(crate) fn carry_out(&mut self, node: usize) {
         self.moment += 1;
         let member = &mut self.members[node];
-        let store = member.store;
-        member.pending.extend(member.effects.take_batch());
-        for outgoing in member.effects.sends.drain(..) {
-            match outgoing.after {
-                After::Now => {
-                    self.packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message, store));
-                }
-                After::Durable(seq) => member.held.push((seq, outgoing)),
-            }
+        for outgoing in member.execute_effects() {
+            self.packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message, member.store));
         }
-        member.effects.clear();
         for (RequestId(request), ending) in member.core.take_endings() {
             let asked = &mut self.asked[request as usize];
-            assert!(asked.ended.is_none() && asked.node == node && asked.incarnation == member.incarnation);
+            assert!(
+                asked.ended.is_none() && asked.node == node && asked.incarnation == self.incarnations[node]
+            );
             asked.ended = Some((self.moment, ending));
         }
-        let durable = member.pending.first().map_or(u64::MAX, |(seq, _)| seq.0);
-        let core = &member.core;
-        let packets = &mut self.packets;
-        member.held.retain(|(seq, outgoing)| {
-            if seq.0 < durable && core.still_true(&outgoing.message) {
-                packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message.clone(), store));
-            }
-            seq.0 >= durable
-        });
     }
 
+    /// Makes the oldest pending write of a member durable, if there is any.
     pub(crate) fn complete_write(&mut self, node: usize) {
-        let member = &mut self.members[node];
-        if member.pending.is_empty() {
-            return;
+        if self.members[node].complete_write() {
+            self.carry_out(node);
         }
-        let (seq, batch) = member.pending.remove(0);
-        for op in batch.into_ops() {
-            member.outline.replay(&op);
-            match op {
-                Op::Put(entry) => drop(member.disk.insert(entry.index, entry)),
-                Op::Compact { upto, .. } => member.disk = member.disk.split_off(&upto.next()),
-                Op::SnapshotMark(_) | Op::HardState(_) => {}
-                other => panic!("a journal has no {other:?}"),
-            }
-        }
-        member.core.durable(member.now, seq, &mut member.effects);
-        self.carry_out(node);
     }
 
+    /// Crashes a member and restarts it from its disk.
     pub(crate) fn crash(&mut self, node: usize) {
-        let count = self.members.len();
-        let member = &mut self.members[node];
-        member.incarnation += 1;
-        (member.held, member.pending, member.effects) = (Vec::new(), Vec::new(), Effects::new());
-        let disk = (member.store, &member.outline, &member.disk);
-        member.core = recover(node, count, disk, member.now, member.incarnation);
+        self.incarnations[node] += 1;
+        self.members[node].restart(seed_of(node, self.incarnations[node]));
     }
 
     /// Whether something like that is on its way.
@@ -188,7 +124,7 @@ impl Cluster {
     /// A member loses its disk, and starts again under its number with an empty one.
     pub(crate) fn wipe(&mut self, node: usize) {
         let member = &mut self.members[node];
-        (member.disk, member.outline) = (BTreeMap::new(), LogSummary::default());
+        (member.disk, member.summary) = (BTreeMap::new(), LogSummary::default());
         member.store = StoreId(member.store.0 + 100);
         self.crash(node);
     }
@@ -214,10 +150,10 @@ impl Cluster {
 
     /// Delivers and writes everything, and lets time pass, until every request has ended.
     pub(crate) fn run(&mut self) {
-        let is_open = |it: &Asked, members: &[Member]| {
-            it.ended.is_none() && it.incarnation == members[it.node].incarnation
-        };
-        self.run_until(|cluster| !cluster.asked.iter().any(|it| is_open(it, &cluster.members)));
+        self.run_until(|cluster| {
+            let is_open = |it: &Asked| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
+            !cluster.asked.iter().any(is_open)
+        });
     }
 
     pub(crate) fn run_until(&mut self, is_over: impl Fn(&Self) -> bool) {

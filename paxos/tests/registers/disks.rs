@@ -6,8 +6,9 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
 use quorate_paxos::register::{Body, Change, Ending, Message, State};
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::Cluster;
 use crate::half_done;
+use crate::member::Member;
 
 /// Members 1 and 2 keep a value, and member 2 loses its disk. With member 3, which was away, it is a majority that knows
 /// nothing of the value: they must not answer, nor write another.
@@ -50,7 +51,7 @@ fn a_replaced_disk_is_reported() {
     let mut cluster = Cluster::new(3, 1);
     cluster.done(0, "a", 1, Change::Put(Bytes::from_static(b"old")));
     (0..3).for_each(|node| cluster.complete_write(node));
-    let old = (cluster.members[1].disk.clone(), cluster.members[1].outline.clone());
+    let old = (cluster.members[1].disk.clone(), cluster.members[1].summary.clone());
     cluster.wipe(1);
     cluster.run_until(Cluster::is_whole);
     let said = cluster.members.iter_mut().flat_map(|member| member.core.take_notes()).collect::<Vec<_>>();
@@ -60,7 +61,7 @@ fn a_replaced_disk_is_reported() {
     assert_eq!(cluster.answer(newer).version, 2);
 
     let member = &mut cluster.members[1];
-    (member.disk, member.outline) = old;
+    (member.disk, member.summary) = old;
     member.store = StoreId(2);
     cluster.crash(1);
     let read = cluster.ask(1, "a", 3, Change::Read);
@@ -77,7 +78,7 @@ fn a_replaced_disk_is_reported() {
 #[test]
 fn a_replaced_disk_supplies_no_node() {
     let mut cluster = Cluster::new(3, 1);
-    let disk_of = |member: &Member| (member.disk.clone(), member.outline.clone(), member.store);
+    let disk_of = |member: &Member| (member.disk.clone(), member.summary.clone(), member.store);
     let old = disk_of(&cluster.members[1]);
     cluster.wipe(1);
     cluster.run_until(Cluster::is_whole);
@@ -88,7 +89,7 @@ fn a_replaced_disk_supplies_no_node() {
     let new = disk_of(&cluster.members[1]);
     let insert = |cluster: &mut Cluster, disk| {
         let member = &mut cluster.members[1];
-        (member.disk, member.outline, member.store) = disk;
+        (member.disk, member.summary, member.store) = disk;
         cluster.crash(1);
     };
     insert(&mut cluster, old);

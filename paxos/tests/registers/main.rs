@@ -3,6 +3,8 @@
 
 mod cluster;
 mod disks;
+#[path = "../common/member.rs"]
+mod member;
 
 use std::time::Duration;
 
