@@ -1,4 +1,4 @@
-//! [`Acceptor`]: the promise, which an acceptor must never forget. The values that it accepted are in the log.
+//! [`Acceptor`]: the durable promise. The accepted values are in the log.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::mutation::mutated;
@@ -6,27 +6,28 @@ use consensus_api::{Effects, Generation, NodeId, Op, Time, TrackedLog, Wire, Wri
 
 use crate::quorum_config::QuorumConfig;
 
-/// The highest ballot this member has promised: it acts for no lower one, at any slot (Lamport 2001, "Paxos Made
+/// The acceptor state of a member. The member rejects every ballot below its promised ballot, in every slot (Lamport 2001, "Paxos Made
 /// Simple", section 2.2, P1a).
 ///
-/// Accepting at a ballot promises it, too. Otherwise an acceptor could accept at 7 and then at 6.
+/// Accepting a value also promises its ballot. Otherwise an acceptor could accept at ballot 7 and then at ballot 6.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct Acceptor {
     promised: Generation,
-    /// Must be the same on all members. Written with the promise, because it must never change.
+    /// Settings that must be equal on all members. They are persisted with the promise, because they must never change.
     sizes: QuorumConfig,
-    /// The write that makes the promise durable, until it is.
+    /// The write that persists the promise. `None` once that write is durable.
     unsynced: Option<WriteSeq>,
-    /// The highest round seen, promised or not: this member's next ballot is above it.
+    /// The highest round observed, promised or not. This member's next ballot has a higher round.
     round_seen: u64,
 }
 
-/// Version 1 held the promise alone, and version 2 a window as well. Neither records the quorum sizes, so neither is read.
+/// Version of the hard state encoding. Version 1 held only the promise, and version 2 added the window. Neither records the quorum sizes,
+/// so both are rejected.
 const VERSION: u8 = 3;
 
 impl Acceptor {
-    /// An acceptor in the state that its disk holds. Accepting a ballot promised it, even if no promise was written separately. `None` if
-    /// these bytes are no promise of this version.
+    /// Restores the acceptor from its hard state. `accepted_max`, the highest ballot in the log, counts as promised even if the hard state
+    /// is older. Returns `None` if the hard state is not a promise in the current encoding.
     pub(crate) fn recover(
         hard_state: Option<&Bytes>,
         accepted_max: Generation,
@@ -48,7 +49,7 @@ impl Acceptor {
         self.promised
     }
 
-    /// Whether this member may still act for a proposer of this ballot.
+    /// Returns true if `ballot` is not below the promised ballot.
     pub(crate) fn obeys(&self, ballot: Generation) -> bool {
         let mut obeys = ballot >= self.promised;
         obeys |= mutated("paxos/ballots-tie") && ballot.round == self.promised.round;
@@ -56,7 +57,7 @@ impl Acceptor {
         obeys
     }
 
-    /// Promises a ballot, and writes the promise.
+    /// Promises `ballot`, and writes the promise to the log.
     pub(crate) fn promise<M>(
         &mut self,
         ballot: Generation,
@@ -75,7 +76,7 @@ impl Acceptor {
         }
     }
 
-    /// The encoded promise.
+    /// Returns the hard state: the encoding version, the promised ballot and the quorum configuration.
     pub(crate) fn encoded_promise(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(29);
         VERSION.put(&mut out);
@@ -87,20 +88,20 @@ impl Acceptor {
         self.round_seen
     }
 
-    /// Takes note of a ballot, promised here or not.
+    /// Records the round of `ballot` without promising the ballot.
     pub(crate) fn see(&mut self, ballot: Generation) {
         self.round_seen = self.round_seen.max(ballot.round);
     }
 
-    /// A ballot of `node`, this member, above all that it has seen. `None` once numbers run out, which only damage can cause.
+    /// Returns a ballot for this member, `node`, above all observed ballots. Returns `None` on overflow, which only corruption can cause.
     pub(crate) fn next_ballot(&self, node: NodeId) -> Option<Generation> {
         self.round_seen.checked_add(1).map(|round| Generation::new(round, node))
     }
 
-    /// Another member has promised a ballot, and refuses lower ones.
+    /// Handles a rejection by a member that has promised the ballot `promised`.
     ///
     /// # Errors
-    /// The reason, if the ballot is one of `node`, this member, and this member has no record of it.
+    /// A fatal error message if `promised` belongs to this member, `node`, but this member has no record of starting it.
     pub(crate) fn on_nack(&mut self, node: NodeId, promised: Generation) -> Result<(), String> {
         if promised.node == node && promised.round > self.round_seen {
             return Err(format!(
@@ -112,18 +113,18 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Everything written up to this number is durable.
+    /// Records that all writes up to `seq` are durable.
     pub(crate) fn made_durable(&mut self, seq: WriteSeq) {
         self.unsynced = self.unsynced.filter(|written| *written > seq);
     }
 
-    /// The write that must be durable before the promise is sent.
+    /// Returns the write that must be durable before the promise is sent, if that write is still pending.
     pub(crate) const fn unsynced(&self) -> Option<WriteSeq> {
         self.unsynced
     }
 }
 
-/// A promise, and the sizes it was given with.
+/// Decodes the hard state into the promised ballot and the quorum configuration.
 fn decode(bytes: &Bytes) -> Option<(Generation, QuorumConfig)> {
     let (version, promise) = (bytes.first()?, bytes.slice(1..));
     if *version == VERSION { Wire::take_all(promise).ok() } else { None }

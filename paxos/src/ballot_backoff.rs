@@ -1,36 +1,38 @@
-//! [`BallotBackoff`]: when a member begins its next ballot, if every member may propose. Without a backoff, two proposers could interrupt each other for ever (Lamport 2001, section 2.4).
+//! [`BallotBackoff`]: the delay before a member starts its next ballot, where every member may propose. Without a backoff, two proposers
+//! could preempt each other for ever (Lamport 2001, section 2.4).
 //!
-//! Each ballot has its turn, twice as long as a ballot takes to get a value chosen. Then the next member in the membership begins its own.
-//! With the usual exponential backoff, the members that lost most often would wait longest, and the winner could win for ever.
+//! The backoff is round-robin. Each ballot gets twice the time that a ballot needs to get a value chosen. Then the next member in the
+//! membership starts its ballot. With exponential backoff, the members that lost most often would wait longest, and could starve.
 
 use std::time::Duration;
 
 use consensus_api::{Membership, NodeId, Prng};
 
-/// What a member knows of the length of a turn.
+/// Round-robin backoff between competing proposers, scaled by an estimate of a ballot's latency.
 #[derive(Clone, Debug)]
 pub(crate) struct BallotBackoff {
-    /// Messages are repeated after so long.
+    /// The retransmission interval. It bounds the estimate.
     retry_after: Duration,
-    /// How long a ballot takes to get a value chosen, both phases, as far as this member has seen.
+    /// Estimated time that a ballot needs, over both phases, to get a value chosen.
     usual: Duration,
 }
 
 impl BallotBackoff {
-    /// Until a ballot was seen, this assumes a few round trips on a local network, for which `retry_after` is the usual timeout.
+    /// Creates a backoff whose initial estimate is a few round trips on a local network, for which `retry_after` is the usual timeout.
     pub(crate) fn new(retry_after: Duration) -> Self {
         Self { retry_after, usual: retry_after / 32 }
     }
 
-    /// A ballot of this member lasted so long until a value was chosen, or it lost. A lost one would have taken longer, so turns grow until
-    /// they suffice. With each turn of another member (`lasted` is zero then) they shrink, so that one slow write does not delay the others
-    /// for long.
+    /// Updates the estimate with the time from the start of this member's ballot until the ballot won or lost.
+    ///
+    /// A lost ballot would have needed longer, so the estimate grows until it suffices. `lasted` is zero if this member backs off without a
+    /// ballot of its own. The estimate then decays, so that a single slow write does not delay the other members for long.
     pub(crate) fn learn(&mut self, lasted: Duration) {
         let (least, shrunk) = (self.retry_after / 512, self.usual / 16 * 15);
         self.usual = lasted.max(shrunk).clamp(least, self.retry_after / 2);
     }
 
-    /// How long `node` waits after it has seen a ballot of `owner`: for that member's turn, and for those of the members between the two.
+    /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot and the members between `owner` and `node`.
     pub(crate) fn wait(
         &self,
         membership: &Membership,

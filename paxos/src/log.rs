@@ -1,5 +1,5 @@
-//! [`Ballots`]: what the engines of Paxos ask of their log. A slot holds what was accepted in it last, at the ballot that is its entry's
-//! generation. There may be holes.
+//! [`Ballots`]: the log queries of the Paxos engines. A slot holds the value last accepted in it, and the entry's generation is the ballot
+//! of that acceptance. The log may have holes. A *run* is a range of consecutive slots with the same ballot.
 
 use consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, TrackedLog, WriteSeq,
@@ -7,19 +7,19 @@ use consensus_api::{
 
 /// A log whose entries were accepted at ballots.
 pub(crate) trait Ballots {
-    /// The ballot at which the slot's value was accepted.
+    /// Returns the ballot at which the value in `slot` was accepted.
     fn ballot_at(&self, slot: Index) -> Option<Generation>;
 
-    /// The run that `from` lies in, or else the next one above it.
+    /// Returns the run that contains `from`, or else the next higher run.
     fn run_from(&self, from: Index) -> Option<Run>;
 
-    /// The first slots at or above `from` that hold something of this ballot: from there to the end of the run.
+    /// Returns the first and last slot of the lowest range at or above `from` that was accepted at `ballot`.
     fn of_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)>;
 
-    /// Whether every slot of `first ..= last` that is not compacted holds something of this ballot or a higher one.
+    /// Returns true if every uncompacted slot in `first..=last` holds a value of ballot `least` or higher.
     fn holds(&self, slots: (Index, Index), least: Generation) -> bool;
 
-    /// Puts a value into its slot, over what was accepted there at a lower ballot.
+    /// Writes an entry into its slot, replacing a value that was accepted at a lower ballot.
     fn put<M>(&mut self, now: Time, entry: Entry, effects: &mut Effects<M>) -> WriteSeq;
 }
 
@@ -27,7 +27,7 @@ impl Ballots for TrackedLog {
     #[inline]
     fn ballot_at(&self, slot: Index) -> Option<Generation> {
         if slot > self.last() {
-            return None; // a new slot, as most are
+            return None; // the common case: a new slot
         }
         self.run_from(slot).filter(|run| run.first <= slot).map(|run| run.generation)
     }
@@ -63,7 +63,7 @@ impl Ballots for TrackedLog {
     }
 }
 
-/// The runs that end at this slot or above. Most slots in question are in the newest run or behind it, and need no search.
+/// Returns the runs that end at or above `from`. Most queries concern the newest run or the slots after it, and need no search.
 fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
     match log.runs() {
         [.., newest] if newest.last < from => &[],
@@ -72,7 +72,7 @@ fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
     }
 }
 
-/// Whether a correct member could have sent these: entries without a gap, memberships that can be read.
+/// Returns true if a correct member could have sent `entries`: the indices are valid and consecutive, and all memberships decode.
 pub(crate) fn is_well_formed(entries: &[Entry]) -> bool {
     let in_order = entries.windows(2).all(|pair| pair[0].index.0.checked_add(1) == Some(pair[1].index.0));
     let readable =
@@ -81,7 +81,7 @@ pub(crate) fn is_well_formed(entries: &[Entry]) -> bool {
     in_order && within && entries.iter().all(readable)
 }
 
-/// Whether a correct member could have sent these as chosen up to `commit`, at this ballot.
+/// Returns true if a correct member could have sent `entries` as chosen at `ballot`, with the commit index `commit`.
 pub(crate) fn are_chosen(entries: &[Entry], ballot: Generation, commit: Index) -> bool {
     is_well_formed(entries) && entries.iter().all(|entry| entry.generation == ballot && entry.index <= commit)
 }

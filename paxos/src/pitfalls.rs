@@ -1,6 +1,5 @@
-//! What went wrong in other implementations, and which test shows that it does not here. The tests cite the
-//! reports. The last column names the seeded bug that causes the pitfall, if there is one;
-//! `docs/dev/seeded-bugs.md` lists what catches it.
+//! Bugs of other Paxos implementations, and the tests that rule them out here. The tests cite the original reports. The last column names
+//! the seeded bug that reproduces the pitfall, if there is any; `docs/dev/seeded-bugs.md` lists the tests that catch each seeded bug.
 //!
 //! | # | pitfall | the test, or why it cannot occur | the bug, seeded |
 //! |---|---|---|---|

@@ -1,4 +1,4 @@
-//! [`Quorums`]: how many acceptors each phase needs.
+//! [`Quorums`]: the number of acceptors that each phase needs.
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -7,14 +7,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Membership, MessageError, NodeId, OptionError, Wire, quorum};
 
-/// The sizes of quorums. `None` is a majority.
+/// The quorum sizes of the two phases. `None` means a majority.
 ///
-/// Only quorums of different phases need to meet (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section 3).
+/// Only quorums of different phases need to intersect (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section 3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Quorums {
-    /// So many voters must promise.
+    /// Number of voters that must promise a ballot.
     pub phase_1: Option<NonZeroU16>,
-    /// So many voters must accept.
+    /// Number of voters that must accept a value.
     pub phase_2: Option<NonZeroU16>,
 }
 
@@ -23,12 +23,12 @@ pub struct Quorums {
 pub(crate) enum Phase {
     /// Promises.
     One,
-    /// Acceptances, and the contact a leader keeps.
+    /// Acceptances, and the leader's quorum check.
     Two,
 }
 
 impl Quorums {
-    /// The configured sizes.
+    /// Validates the configured sizes.
     pub(crate) fn of(phase_1: Option<usize>, phase_2: Option<usize>) -> Result<Self, OptionError> {
         let size = |option, given: Option<usize>| {
             let size = |given| {
@@ -40,7 +40,7 @@ impl Quorums {
         Ok(Self { phase_1: size("phase_1_quorum", phase_1)?, phase_2: size("phase_2_quorum", phase_2)? })
     }
 
-    /// Checks that the two quorums of these members always meet.
+    /// Checks that quorums of the two phases always intersect among the voters of `membership`.
     pub(crate) fn check(self, membership: &Membership) -> Result<(), OptionError> {
         let members = membership.voters().len();
         let [first, second] = [Phase::One, Phase::Two].map(|phase| self.size(phase, members));
@@ -56,14 +56,14 @@ impl Quorums {
         Err(OptionError::new("phase_1_quorum", problem))
     }
 
-    /// The size of a quorum among so many.
+    /// Returns the quorum size of `phase` among `members` voters.
     pub(crate) fn size(self, phase: Phase, members: usize) -> usize {
         let size = if phase == Phase::One { self.phase_1 } else { self.phase_2 };
         size.map_or(quorum::majority(members), |size| size.get().into())
     }
 
-    /// The largest value that a quorum has reached. Of outgoing voters, found in a log of a later version, a majority
-    /// must have reached it too.
+    /// Returns the largest value that a quorum has reached. If the membership has outgoing voters, as in a log of a later version, a majority
+    /// of them must have reached the value too.
     pub(crate) fn reached<V: Ord + Copy>(
         self,
         phase: Phase,
@@ -82,7 +82,7 @@ impl Quorums {
         Some(incoming.min(quorum::majority_reached(membership.outgoing(), scratch, reached)?))
     }
 
-    /// Whether `holds` is true of a quorum.
+    /// Returns true if `holds` is true for a quorum.
     pub(crate) fn holds(
         self,
         phase: Phase,
@@ -112,7 +112,7 @@ impl Wire for Quorums {
     }
 }
 
-/// As options, with their names.
+/// Formats the sizes as named configuration options.
 impl fmt::Display for Quorums {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = |size: Option<NonZeroU16>| size.map_or("a majority".to_owned(), |size| size.to_string());

@@ -1,4 +1,5 @@
-//! [`QuorumConfig`]: settings that must be the same on all members. Quorums of two members intersect only if both use the same sizes; and the window determines which voters decide about a slot.
+//! [`QuorumConfig`]: settings that must be equal on all members. Quorums of two members intersect only if both use the same sizes, and the
+//! window determines the voters of each slot.
 
 use std::fmt;
 
@@ -7,21 +8,21 @@ use consensus_api::{Membership, NodeId, wire};
 
 use crate::quorum::Quorums;
 
-/// Settings that are the same on all members, and never change in a cluster.
+/// Settings that are equal on all members and never change during the life of a cluster.
 ///
-/// They are written with the first promise, and every request for a promise contains them. So a member with other settings neither gets
-/// promises nor gives any, even after a restart. Quorums of different sizes then never decide at the same time: of any two that must
-/// intersect, one is at least a majority, and there are no two majorities.
+/// The settings are persisted with the first promise, and every request for a promise contains them. A member with different settings
+/// neither gets nor gives promises, even after a restart. So two groups with different quorum sizes never both decide: of any two quorums
+/// that must intersect, at least one is a majority, and there are no two disjoint majorities.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct QuorumConfig {
-    /// How many slots may be open ([`window_entries_max`](crate::Options::window_entries_max)); 0 in an engine without a window.
+    /// Maximum number of open slots ([`window_entries_max`](crate::MultiPaxosConfig::window_entries_max)). 0 in leaderless Paxos.
     pub window: u64,
-    /// The sizes of quorums.
+    /// The quorum sizes.
     pub quorums: Quorums,
 }
 
 impl QuorumConfig {
-    /// Whether members with these settings and with `others` may belong to the same cluster.
+    /// Returns true if members with these settings and with `others` may belong to the same cluster.
     pub(crate) fn fit(self, others: Self) -> bool {
         let mut fit = self == others;
         fit |= mutated("paxos/any-quorum-sizes") && self.window == others.window;
@@ -31,7 +32,7 @@ impl QuorumConfig {
 
 wire!(QuorumConfig { window, quorums });
 
-/// As options, with their names.
+/// Formats the settings as named configuration options.
 impl fmt::Display for QuorumConfig {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.window != 0 {
@@ -41,15 +42,15 @@ impl fmt::Display for QuorumConfig {
     }
 }
 
-/// Voters with other settings than this member, as far as it has seen.
+/// The voters that were last seen with a different [`QuorumConfig`] than this member.
 #[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Mismatched(Vec<NodeId>);
 
 impl Mismatched {
-    /// A member uses these settings, and this one `ours`. Returns whether they fit.
+    /// Records that member `from` uses `theirs`, and returns true if that matches `ours`.
     ///
     /// # Errors
-    /// The reason, once the voters that may have this member's settings are no majority: it could only wait for ever.
+    /// A fatal error message once no majority of the voters can have this member's settings, because this member could never make progress.
     pub(crate) fn meet(
         &mut self,
         (from, theirs): (NodeId, QuorumConfig),
@@ -67,13 +68,13 @@ impl Mismatched {
         Err(differ(from, theirs, ours))
     }
 
-    /// A leader with the same settings is active, so a quorum has them, too.
+    /// Clears the list. Called when a leader with matching settings is active, which proves that a quorum has those settings.
     pub(crate) fn forget(&mut self) {
         self.0.clear();
     }
 }
 
-/// Why these two members do not work together, and the remedy.
+/// Returns the error message for a configuration mismatch with member `from`.
 pub(crate) fn differ(from: NodeId, theirs: QuorumConfig, ours: QuorumConfig) -> String {
     format!("node {from} was given {theirs}, and this node {ours}; give all members the same")
 }

@@ -1,12 +1,12 @@
-//! What an engine recovers from its storage: the acceptor's promise, and the chosen prefix.
+//! Recovery code that both engines share: the acceptor's promise and the commit index.
 
 use consensus_api::{Index, LogSummary, NodeId, StartError};
 
 use crate::acceptor::Acceptor;
 use crate::quorum_config::QuorumConfig;
 
-/// The acceptor in the state that its disk holds. Refused if the log does not begin where it was compacted to, behind a
-/// snapshot, if the promise cannot be read, or if the settings were changed.
+/// Restores the acceptor from the log summary. Fails if the promise cannot be decoded, if the quorum configuration has changed, or if the log
+/// is compacted beyond its snapshot.
 pub(crate) fn acceptor_of(
     node: NodeId,
     outline: &LogSummary,
@@ -29,8 +29,8 @@ pub(crate) fn acceptor_of(
     Ok(acceptor)
 }
 
-/// The chosen prefix as far as it is certain: the snapshot, and the watermark, which is only ever written for slots that
-/// are written too.
+/// Returns the commit index that is certain after a restart. It follows from the snapshot and the watermark, which only ever covers slots
+/// that were written too.
 pub(crate) fn chosen_in(outline: &LogSummary) -> Index {
     let start = outline.snapshot_index().max(outline.compacted);
     let unbroken = outline.first_hole(start.next()).prev();

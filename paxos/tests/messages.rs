@@ -1,4 +1,4 @@
-//! The byte form of messages, of all three: held byte by byte, and whatever they are damaged to.
+//! The message encodings of Multi-Paxos, leaderless Paxos and registers: comparison with golden bytes, and decoding of corrupted input.
 
 use std::num::NonZero;
 
@@ -168,7 +168,7 @@ const GOLDEN_OF_REGISTERS: [&str; 12] = [
      01000000 01000000 61 0300000000000000 0807060504030201 00",
 ];
 
-/// A state in which one change is remembered: its name, the version it made, and the keeper that proposed it.
+/// An `Accept` whose state records one recent change: its id, the version that it produced, and the member that proposed it.
 const GOLDEN_OF_A_CHANGE_REMEMBERED: &str = "03 03000000 6b6579 0100000000000000 0807060504030201
      0100000000000000 01 05000000 76616c7565
      0100 0f0e0d0c0b0a09080706050403020100 0100000000000000 0200000000000000";

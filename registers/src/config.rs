@@ -1,12 +1,12 @@
-//! [`RegistersConfig`]: the options of a node that keeps registers, each with its default and its range.
+//! [`RegistersConfig`]: the options of a register node, with their defaults and ranges.
 
 use std::time::Duration;
 
 use consensus_api::{NodeId, options};
 
 options! {
-    /// Options of a node that keeps registers: its cluster, the members, and the timeouts. Start from [`new`](Self::new), because no node
-    /// starts with the default of the first three:
+    /// Configuration of a register node: its cluster, the members and the timeouts. Start from [`new`](Self::new), because the defaults of
+    /// `cluster`, `node` and `members` are not valid:
     ///
     /// ```
     /// # use std::time::Duration;
@@ -15,14 +15,14 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct RegistersConfig {
-        /// The cluster's name: 1 to 64 bytes. Nodes of different clusters refuse each other.
+        /// The cluster's name: 1 to 64 bytes. Nodes of different clusters reject each other.
         cluster: String = [String::new()] in [any],
-        /// This node.
+        /// The id of this node.
         node: NodeId = [NodeId(0)] in [any],
-        /// All members, this node included. The same on every node, and fixed.
+        /// All members, including this node. The list must be the same on every node, and cannot change.
         members: Vec<NodeId> = [Vec::new()] in [any],
-        // With shorter waits a node would retry without pause; sums with longer ones might overflow.
-        /// The node repeats a message after this long without an answer.
+        // Shorter durations would make the node retry in a busy loop, and longer durations could overflow when added to a time.
+        /// Interval after which a message without a response is retransmitted.
         retry_after: Duration = [100 ms] in [1 ms ..= 1_000_000 days],
         /// The timeout of a request.
         #[doc(alias = "timeout")]
@@ -31,7 +31,7 @@ options! {
 }
 
 impl RegistersConfig {
-    /// This node and these members, with the default timeouts.
+    /// Creates a configuration with the default timeouts.
     pub fn new<N: Into<NodeId>>(
         cluster: &str,
         node: impl Into<NodeId>,

@@ -1,4 +1,5 @@
-//! [`Driver`]: the task that runs [`paxos::register`]: it takes in requests, frames, durable writes and time, and carries out the effects.
+//! [`Driver`]: the task that runs [`paxos::register`]. It feeds the state machine requests, frames, completed writes and time, and executes
+//! the effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -16,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{REQUESTS_MAX, RegisterError};
 
-/// A request on its way from a handle to the driver.
+/// A request from a handle to the driver, with the channel for the response.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) key: Bytes,
@@ -29,7 +30,7 @@ pub(crate) struct Call {
 /// The status that the driver publishes to the handles.
 #[derive(Default, Debug)]
 pub(crate) struct DriverStatus {
-    /// Why the node has stopped.
+    /// The reason why the node has stopped.
     pub(crate) stopped: OnceLock<Arc<str>>,
     connections: Mutex<Vec<PeerConnection>>,
 }
@@ -51,24 +52,24 @@ pub(crate) struct Driver<L, T> {
     timer: Box<dyn Timer>,
     requests: mpsc::Receiver<Call>,
     effects: Effects<Message>,
-    /// Where the answers go.
+    /// The response channels of the requests in progress.
     waiting: BTreeMap<RequestId, oneshot::Sender<Result<Answer, RegisterError>>>,
-    /// Counts the requests.
+    /// The last request id assigned.
     asked: u64,
     writes: WritePipeline<Message>,
     scratch: BytesMut,
-    /// The log's free space in this round.
+    /// The log's free space when it was last checked.
     room: DiskSpace,
-    /// Warnings that were logged, and would be repeated with every retry.
+    /// Warnings that were already logged, and that every retry would otherwise repeat.
     warned: BTreeSet<String>,
     status: Arc<DriverStatus>,
 }
 
-const ALL_GONE: &str = "every handle to it was dropped"; // not a failure
+const ALL_GONE: &str = "every handle to it was dropped"; // a clean shutdown
 
-/// The most requests, and the most arrivals, that are taken in per round.
+/// Maximum number of requests, and of transport events, received per loop iteration.
 const INTAKE_MAX: usize = 256;
-/// Rounds in one go before other tasks get their turn.
+/// Maximum number of loop iterations per poll, after which the driver yields to other tasks.
 const ROUNDS_MAX: usize = 16;
 const WARNINGS_MAX: usize = 64;
 
@@ -100,7 +101,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
     }
 
-    /// Runs until every handle is dropped, or a part fails or panics. Requests under way then end as [`RegisterError::Stopped`].
+    /// Runs until every handle is dropped, or a component fails or panics. Requests in progress then fail with [`RegisterError::Stopped`].
     pub(crate) async fn run(mut self) {
         let cause = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
@@ -110,12 +111,12 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         if cause != ALL_GONE {
             tracing::error!(node = self.node.0, "the node has stopped: {cause}");
         }
-        let _ = self.status.stopped.set(cause.into()); // set here only
+        let _ = self.status.stopped.set(cause.into()); // this is the only writer
         // Closing a log waits for its last sync, which must not block the runtime.
         drop(tokio::task::spawn_blocking(move || drop(self.log)));
     }
 
-    /// Ready with the cause once the node ends.
+    /// Runs the event loop. Returns `Ready` with the cause once the node stops.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         for _ in 0..ROUNDS_MAX {
             let took = match self.take_in(cx).and_then(|took| self.carry_out().map(|()| took)) {
@@ -135,11 +136,11 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         *self.status.connections.lock().unwrap_or_else(PoisonError::into_inner) = self.transport.peers();
     }
 
-    /// Takes in what happened, and returns whether anything did. An error ends the node.
+    /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.
     fn take_in(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
         let (now, mut took) = (self.clock.now(), false);
         self.look_for_room();
-        // Meanwhile requests wait in their channel, and frames in the transport, whose queues are bounded.
+        // Backpressure: while the log is behind, requests and frames wait in their bounded queues.
         let intake = if self.writes.is_behind() { 0 } else { INTAKE_MAX };
         for _ in 0..intake.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
@@ -175,7 +176,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         Ok(took)
     }
 
-    /// Asks the log for its free space, and logs a change.
+    /// Updates the log's free space, and logs a warning when it changes.
     fn look_for_room(&mut self) {
         let before = std::mem::replace(&mut self.room, self.log.room());
         if let Some(note) = self.room.note_of_change(before) {
@@ -185,11 +186,11 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     fn request(&mut self, now: Time, call: Call) {
         let Call { key, id, again, change, answer } = call;
-        self.look_for_room(); // it may have changed since the round began
+        self.look_for_room(); // space may have been freed since this iteration began
         if self.room != DiskSpace::Ample {
-            // A repeated change may have taken effect the first time.
+            // A retry may have taken effect in an earlier attempt.
             let error = if again { RegisterError::Unknown } else { RegisterError::StorageFull };
-            return drop(answer.send(Err(error))); // the client may be gone
+            return drop(answer.send(Err(error))); // the caller may have been cancelled
         }
         self.asked += 1;
         let request = RequestId(self.asked);
@@ -199,7 +200,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     fn frame(&mut self, now: Time, from: NodeId, frame: Frame) {
         match open(frame.head) {
-            // Counts as lost: its entry would have no room, and every later write would wait behind it.
+            // Drop the message. There is no space for its journal entry, and every later write would wait behind that entry.
             Ok((_, message)) if self.room == DiskSpace::Spent && leads_to_an_entry(&message.body) => {}
             Ok((store, message)) => self.core.message(now, (from, store), message, &mut self.effects),
             Err(error) => self.warn_once(format!("node {from} sent an invalid frame: {error}")),
@@ -222,7 +223,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 self.send(held);
             }
         }
-        // One at a time: a request needs several writes, each after the one before, and so the next is in the very next sync.
+        // Keep one write in flight. A request needs several dependent writes, and this way each goes into the very next sync.
         if !self.writes.is_writing()
             && let Some((seq, batch)) = self.writes.next_write()
         {
@@ -242,13 +243,13 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 Ending::Forgotten => Err(RegisterError::Forgotten),
             };
             if let Some(answer) = self.waiting.remove(&request) {
-                let _ = answer.send(outcome); // the client may be gone
+                let _ = answer.send(outcome); // the caller may have been cancelled
             }
         }
         Ok(())
     }
 
-    /// Sends a message. One that the transport drops is repeated, like any that is lost; but a frame that is too large never arrives.
+    /// Sends a message. A dropped message is retransmitted later, but an oversized frame never arrives, so that causes a warning.
     fn send(&mut self, Outgoing { to, message, .. }: Outgoing<Message>) {
         self.scratch.put_u128_le(self.store.0);
         message.encode(&mut self.scratch);
@@ -270,12 +271,12 @@ fn failed(error: StorageError) -> String {
     format!("the log could not be written: {error}")
 }
 
-/// Whether the receiver may write an entry because of this message.
+/// Returns true if this message may make the receiver write a journal entry.
 const fn leads_to_an_entry(body: &Body) -> bool {
     matches!(body, Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Seen(_) | Body::Supply { .. })
 }
 
-/// The parts of a frame: the id of the sender's disk, and the message.
+/// Decodes a frame into the sender's store id and the message.
 fn open(mut head: Bytes) -> Result<(StoreId, Message), MessageError> {
     Ok((StoreId(head.try_get_u128_le()?), Message::decode(head)?))
 }

@@ -1,43 +1,43 @@
 //! A value per key, agreed on by several nodes, without a leader and without a log.
 //!
-//! [`Registers`] is a node's handle. Every node takes any request, proposes it, and is an acceptor for the others; a majority of disks
-//! keeps what was answered. [`paxos::register`], a pure state machine, makes the decisions; this crate gives it a journal, a transport,
-//! a clock and a task. It is a crate of its own because `node` names no protocol.
+//! [`Registers`] is the handle to a node. Every node accepts any request, proposes it, and is an acceptor for the other nodes. Every
+//! acknowledged change is on a majority of the disks. [`paxos::register`], a pure state machine, makes the decisions; this crate gives it a
+//! journal, a transport, a clock and a task. The crate is separate from `node`, which depends on no particular protocol.
 //!
 //! ```text
-//!   propose, change, read ──► Registers ──► task: requests, arrivals, durable writes, time
+//!   propose, change, read ──► Registers ──► task: requests, frames, durable writes, time
 //!                                             │ ▲
 //!                                             ▼ │
-//!                                    paxos::register::Registers ──► messages, journal writes, answers
+//!                                    paxos::register::Registers ──► messages, journal writes, responses
 //! ```
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! * [`propose`](Registers::propose) writes once: however many clients propose, all get the one value that was chosen.
+//! * [`propose`](Registers::propose) writes once: all clients that propose for a key get the same chosen value.
 //! * [`change`](Registers::change) and [`read`](Registers::read) are linearizable, key by key.
-//! * A request ends with an answer; or as [`RegisterError::NotDone`]: it did not happen; or as
-//!   [`RegisterError::Unknown`]: it may have happened, or may yet. [`retry_change`](Registers::retry_change) with the same
-//!   [`ChangeId`] resolves that: the change takes effect once, however often it is repeated, and the answer says whether it did.
+//! * A request that fails with [`RegisterError::NotDone`] did not take effect. A request that fails with [`RegisterError::Unknown`] may
+//!   have taken effect, or may do so later. [`retry_change`](Registers::retry_change) with the same [`ChangeId`] resolves that: the change
+//!   takes effect at most once, however often it is retried, and the response reports whether it did.
 //!
-//! # What it does not do
+//! # Limits
 //!
-//! No order across keys and no transactions; for these, use a replicated state machine. Members are fixed. A deleted key leaves a
-//! tombstone. All keys are in memory.
+//! There is no order across keys, and there are no transactions; for those, use a replicated state machine. The membership is fixed. A
+//! deleted key leaves a tombstone. All keys are kept in memory.
 //!
 //! # When a disk is lost
 //!
-//! The members identify each other by their disks, and ignore messages from any other disk. So **all nodes must have connected
-//! once** before the first request is carried out; later a majority is enough.
+//! The members identify each other by their disks, and ignore messages from any other disk. So **all nodes must have connected once**
+//! before the first request is executed. After that, a majority is enough.
 //!
-//! Restart a node that has lost its disk with an empty one. It logs that its disk is new, asks every other node for its registers, and
-//! votes again once all of them have answered; until then the others continue without it. Its own requests meanwhile end as
-//! [`RegisterError::TakesNoPart`], which names the nodes that have not answered. **Stop the old process first**, if it still runs: if
-//! another node lost its disk, too, it could not tell which of the two processes is the right one.
+//! Restart a node that has lost its disk with an empty disk. The node logs that its disk is new, requests the registers of every other node,
+//! and votes again once all of them have responded. The other nodes continue without it until then. Its own requests fail with
+//! [`RegisterError::TakesNoPart`], which names the nodes that have not responded. **Stop the old process first**, if it still runs: if
+//! another node lost its disk too, that node could not determine which of the two processes is current.
 //!
-//! Only one node at a time can be replaced in this way. If a second one loses its disk before the first has its registers back, neither
-//! can return: as long as the others are a majority they continue, and their values can be copied to registers of another name. Nodes
-//! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be distinguished from
-//! the disk itself, and must never be used: start with an empty one instead.
+//! Only one node at a time can be replaced in this way. If a second node loses its disk before the first has restored its registers, neither
+//! can rejoin. The other nodes continue as long as they are a majority, and their values can be copied to a cluster with another name. Nodes
+//! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be distinguished from the
+//! disk itself, and must never be used: start with an empty disk instead.
 
 mod config;
 mod driver;
@@ -64,64 +64,64 @@ mod former;
 #[allow(deprecated, reason = "former names")]
 pub use former::{Keepers, Times};
 
-/// The name in log headers and handshakes.
+/// The engine name in log headers and handshakes.
 pub const NAME: EngineName = EngineName("registers");
 
-/// The longest key, in bytes.
+/// Maximum key length, in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// The longest value, in bytes.
+/// Maximum value length, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// Requests that a node carries out at the same time. As many more are queued; beyond that, callers wait.
+/// Maximum number of requests in progress on a node, and the capacity of the queue in front of them. Further callers wait.
 const REQUESTS_MAX: usize = 256;
 
-/// A request was not carried out, or its outcome is not known.
+/// The error of a request that was not executed, or whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// No majority answered in time. **It did not happen.** The node keeps running; try again.
+    /// No majority responded in time. **The request did not take effect.** The node keeps running; retry the request.
     #[error("no majority of the members answered in time; it did not happen, try again")]
     NotDone,
-    /// This node does not vote yet, or no longer, and `problem` has the reason and the remedy. **It did not happen.** The node keeps
-    /// running; others may carry the request out.
+    /// This node is not a voter yet, or no longer. **The request did not take effect.** The node keeps running, and other nodes may be able
+    /// to execute the request.
     #[error("it did not happen, because this node does not vote: {problem}")]
     TakesNoPart {
         /// The reason and the remedy.
         problem: String,
     },
-    /// **It may have happened, or may yet.** The node keeps running. Ask again under the same [`ChangeId`].
+    /// **The request may have taken effect, or may do so later.** The node keeps running. Retry under the same [`ChangeId`].
     #[error(
         "the outcome is unknown: no majority answered in time; it may have happened, ask again under the same id"
     )]
     Unknown,
-    /// The change was repeated too late: **whether it took effect the first time is no longer recorded**, because other changes of the
-    /// key followed. The repetition took no effect. The node keeps running; read the key.
+    /// The retry came too late: **the outcome of the first attempt is no longer recorded**, because other changes of the key followed. The
+    /// retry had no effect. The node keeps running; read the key.
     #[error(
         "the change was repeated after many others of the key: whether it took effect the first time is no longer \
          recorded, and the repetition took none; read the key"
     )]
     Forgotten,
-    /// The key or the value is too long. **It did not happen.** The node keeps running.
+    /// The key or the value is too long. **The request did not take effect.** The node keeps running.
     #[error("{what} takes {bytes} bytes, over the limit of {bytes_max}; it did not happen")]
     TooLarge {
-        /// The key or the value.
+        /// The part that is too long: `"the key"` or `"the value"`.
         what: &'static str,
-        /// Its size.
+        /// The length of that part, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// This node's disk is full. **It did not happen.** The node keeps running, and takes requests again once there is room;
-    /// others may carry the request out.
+    /// This node's disk is full. **The request did not take effect.** The node keeps running, and accepts requests again once there is free
+    /// space. Other nodes may be able to execute the request.
     #[error("the disk of this node is full; it did not happen, make room or ask another node")]
     StorageFull,
-    /// The node no longer runs, and what was under way **may have happened**. [`Registers::stopped`] has the cause. Restart the node.
+    /// The node has stopped, and a request in progress **may have taken effect**. [`Registers::stopped`] returns the cause. Restart the node.
     #[error("the node has stopped; what was under way may have happened")]
     Stopped,
 }
 
-/// A node that keeps registers. Cheap to clone. The node stops once every handle is dropped.
+/// A handle to a register node. Cheap to clone. The node stops once every handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Registers {
     requests: mpsc::Sender<Call>,
@@ -129,10 +129,10 @@ pub struct Registers {
 }
 
 impl Registers {
-    /// Starts a node as a task of the current tokio runtime, on what its log holds.
+    /// Recovers a node from its log, and spawns it on the current tokio runtime.
     ///
     /// # Errors
-    /// [`StartError`], with what to do about it.
+    /// [`StartError`], whose message includes the remedy.
     pub async fn start<L: LogStorage, T: Transport>(
         config: impl Into<RegistersConfig>,
         mut log: L,
@@ -173,17 +173,17 @@ impl Registers {
         Ok(Self { requests, status })
     }
 
-    /// Why the node no longer runs: a disk that failed, or a part that panicked. `None` while it runs.
+    /// Returns the reason why the node has stopped, such as a disk failure or a panic. Returns `None` while the node runs.
     pub fn stopped(&self) -> Option<Arc<str>> {
         self.status.stopped.get().cloned()
     }
 
-    /// The transport's connection to each other member: whether it is reachable, and why one of the two refuses the other.
+    /// Returns the state of the connection to each other member: whether the member is reachable, and why either side rejects the other.
     pub fn connections(&self) -> Vec<PeerConnection> {
         self.status.connections()
     }
 
-    /// Proposes a value for a key that can be written once, and returns the value chosen: this one, or another's.
+    /// Proposes a value for a write-once key, and returns the chosen value, which may be another client's.
     ///
     /// # Errors
     /// [`RegisterError`]. Proposing again is harmless.
@@ -197,11 +197,10 @@ impl Registers {
         Ok(answer.value.unwrap_or_default())
     }
 
-    /// Changes a register, with a random id.
+    /// Changes a register under a new random [`ChangeId`].
     ///
     /// # Errors
-    /// [`RegisterError`]. To be able to repeat the change after [`RegisterError::Unknown`], use
-    /// [`change_with_id`](Self::change_with_id).
+    /// [`RegisterError`]. To be able to retry the change after [`RegisterError::Unknown`], use [`change_with_id`](Self::change_with_id).
     pub async fn change(&self, key: impl Into<Bytes>, change: Change) -> Result<Answer, RegisterError> {
         self.change_with_id(key, Self::new_change_id()?, change).await
     }
@@ -210,7 +209,7 @@ impl Registers {
     /// for no other change.
     ///
     /// # Errors
-    /// [`RegisterError`]. After [`RegisterError::Unknown`], repeat the change with [`retry_change`](Self::retry_change) and the same id.
+    /// [`RegisterError`]. After [`RegisterError::Unknown`], retry the change with [`retry_change`](Self::retry_change) and the same id.
     #[doc(alias = "idempotency key")]
     pub async fn change_with_id(
         &self,
@@ -221,10 +220,11 @@ impl Registers {
         self.ask(key.into(), id, false, change).await
     }
 
-    /// Repeats a change, with its id. It takes effect once, however often and at whichever node it is repeated: as long as the node
-    /// that got it first has not carried out another change of this key, or at most
-    /// [`RECENT_CHANGES_MAX`](paxos::register::RECENT_CHANGES_MAX) others have taken effect since. Later, a compare-and-set or a first
-    /// write whose outcome is no longer recorded ends as [`RegisterError::Forgotten`]; any other change would take effect a second time.
+    /// Retries a change under its original id, at any node.
+    ///
+    /// The change takes effect at most once, as long as the node that first received it has executed no other change of this key, or at most
+    /// [`RECENT_CHANGES_MAX`](paxos::register::RECENT_CHANGES_MAX) other changes have taken effect since. After that, a compare-and-set or a
+    /// first write whose outcome is no longer recorded fails with [`RegisterError::Forgotten`]. Any other change would take effect again.
     ///
     /// # Errors
     /// [`RegisterError`].
@@ -254,15 +254,15 @@ impl Registers {
         answered.await.unwrap_or(Err(RegisterError::Stopped))
     }
 
-    /// Reads a register: its value, and its version. Linearizable.
+    /// Reads the value and the version of a register. The read is linearizable.
     ///
     /// # Errors
-    /// [`RegisterError`]. A read changes nothing, and can always be tried again.
+    /// [`RegisterError`]. A read changes nothing, and can always be retried.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Answer, RegisterError> {
         self.change_with_id(key, ChangeId::default(), Change::Read).await
     }
 
-    /// A random id for a change.
+    /// Returns a new random id for a change.
     ///
     /// # Errors
     /// [`RegisterError::NotDone`] when the system has no source of randomness.

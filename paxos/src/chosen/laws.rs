@@ -1,4 +1,4 @@
-//! The invariants that both engines keep, of one state and of one step.
+//! The state and step invariants that both engines share.
 
 use consensus_api::{Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum};
 
@@ -6,19 +6,19 @@ use crate::acceptor::Acceptor;
 use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 
-/// The state that the invariants of both engines are about.
+/// The part of an engine's state that the shared invariants cover.
 pub(crate) struct ChosenState<'a> {
     pub(crate) node: NodeId,
     pub(crate) acceptor: &'a Acceptor,
     pub(crate) log: &'a TrackedLog,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
-    /// The chosen prefix last written to disk.
+    /// The commit index last written to disk.
     pub(crate) watermark: Index,
 }
 
 impl ChosenState<'_> {
-    /// Panics unless this state is sound.
+    /// Panics if this state violates an invariant.
     pub(crate) fn check(&self, laws: &mut Invariants) {
         let Self { log, commit, .. } = *self;
         laws.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
@@ -33,7 +33,7 @@ impl ChosenState<'_> {
         }
     }
 
-    /// Panics unless `after` may follow in one step.
+    /// Panics if a single step must not lead from this state to `after`.
     pub(crate) fn check_step(&self, after: &Self, laws: &mut Invariants) {
         let promised = self.acceptor.promised();
         laws.hold(self.node == after.node, "a member keeps its id");
@@ -64,7 +64,7 @@ impl ChosenState<'_> {
     }
 }
 
-/// Panics unless a quorum of promises and one of acceptances always meet among these voters.
+/// Panics unless every phase 1 quorum of these voters intersects every phase 2 quorum.
 pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, laws: &mut Invariants) {
     let voters = membership.voters().len();
     let size = |phase| quorums.size(phase, voters);

@@ -1,41 +1,41 @@
-//! [`Learner`]: how far slots are chosen elsewhere, and which member to ask for those that this one lacks.
+//! [`Learner`]: catch-up on slots that other members know to be chosen.
 
 use consensus_api::{Index, NodeId};
 
-/// How far slots are chosen elsewhere, and which member reported that.
+/// The highest commit index reported by another member, and the state of the catch-up request to that member.
 #[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Learner {
-    /// Everything up to here is chosen.
+    /// The highest reported commit index.
     chosen_elsewhere: Index,
-    /// The member that reported it.
+    /// The member that reported `chosen_elsewhere`.
     source: NodeId,
-    /// That member was asked, and has not answered.
+    /// True while a catch-up request to `source` is in flight.
     pub(crate) asked: bool,
-    /// This member's chosen prefix at the last check.
+    /// This member's commit index at the last call of [`catch_up`](Self::catch_up).
     seen: Index,
 }
 
 impl Learner {
-    /// Whether a member has lately reported the slot as chosen.
+    /// Returns true if a member has recently reported `slot` as chosen.
     pub(crate) fn knows_of(&self, slot: Index) -> bool {
         self.chosen_elsewhere >= slot
     }
 
-    /// Another member knows that everything up to `commit` is chosen.
+    /// Records the commit index that member `from` has reported.
     pub(crate) fn hear(&mut self, from: NodeId, commit: Index) {
         if commit >= self.chosen_elsewhere {
             (self.chosen_elsewhere, self.source) = (commit, from);
         }
     }
 
-    /// The member to ask for the slots above `commit`, this member's chosen prefix; `None` if they are not known to be chosen.
+    /// Returns the member to ask for the slots above this member's `commit`, or `None` if no higher slot is known to be chosen.
     pub(crate) fn ask(&mut self, commit: Index) -> Option<NodeId> {
         self.asked = commit < self.chosen_elsewhere;
         self.asked.then_some(self.source)
     }
 
-    /// Chosen entries came from a member that reports everything up to `reported` as chosen. Returns the member to ask for the next ones, if
-    /// they advanced this member's chosen prefix from `before` to `commit`.
+    /// Handles chosen entries from a member whose commit index is `reported`. If the entries advanced this member's commit index from
+    /// `before` to `commit`, returns the member to ask for more.
     pub(crate) fn learnt(
         &mut self,
         (from, reported): (NodeId, Index),
@@ -47,14 +47,14 @@ impl Learner {
         if commit > before { self.ask(commit) } else { None }
     }
 
-    /// Whether this member's chosen prefix has advanced since the last [`catch_up`](Self::catch_up).
+    /// Returns true if this member's commit index has advanced since the last [`catch_up`](Self::catch_up).
     pub(crate) fn has_moved(&self, commit: Index) -> bool {
         self.seen != commit
     }
 
-    /// Called regularly. Returns a member to ask if the chosen prefix has not advanced since the last call although more is chosen
-    /// elsewhere: then a message was lost. That member may itself have lost its knowledge in a crash. So its report is forgotten, and
-    /// members that still know will report again.
+    /// Detects a stalled catch-up; called periodically. If more is chosen elsewhere but `commit` has not advanced since the last call, a
+    /// message was lost, and this returns the member to ask again. That member may have lost its commit index in a crash, so its report is
+    /// discarded. Members that still have a higher commit index will report it again.
     pub(crate) fn catch_up(&mut self, commit: Index) -> Option<NodeId> {
         if self.has_moved(commit) {
             self.seen = commit;

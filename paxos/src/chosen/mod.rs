@@ -1,4 +1,4 @@
-//! Chosen slots: what is common to both engines, with a leader or without.
+//! Handling of chosen slots that Multi-Paxos and leaderless Paxos share.
 
 pub(crate) mod laws;
 mod learner;

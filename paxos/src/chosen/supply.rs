@@ -1,28 +1,29 @@
-//! [`Supplies`]: entries to be sent to other members. For each member, one range at a time is requested from the log, because it may have to be read from disk.
+//! [`PendingSends`]: log entries that are waiting to be sent to other members. The engine requests one range per member at a time from the
+//! node, because the range may have to be read from disk.
 
 use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, TrackedLog};
 
 use crate::log::Ballots as _;
 
-/// What is to be sent to each member. `A` is the request of a proposer.
+/// The pending sends of all members, sorted by node id. `A` identifies a proposer's request for accepted values.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Supplies<A>(Vec<Supply<A>>);
 
-/// What is to be sent to one member.
+/// The entries that are waiting to be sent to one member.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Supply<A> {
     pub(crate) to: NodeId,
-    /// This member's proposal, in the engine that does not send it at once.
+    /// True if this member's current proposal is to be sent. Only leaderless Paxos sets this.
     pub(crate) proposed: bool,
-    /// What was accepted here, for the proposer of a higher ballot.
+    /// The request of a proposer with a higher ballot for values that were accepted here.
     pub(crate) accepted: Option<A>,
-    /// Chosen entries, from this slot on.
+    /// The first of the chosen slots to send.
     pub(crate) chosen: Option<Index>,
-    /// A range was requested, and it is not yet known whether it was sent.
+    /// Set from the request for a range until the node reports whether it sent the range.
     pub(crate) filling: Option<Purpose>,
 }
 
-/// What a range was requested for.
+/// The kind of entries in a requested range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Purpose {
     Proposed,
@@ -37,13 +38,13 @@ impl<A> Default for Supplies<A> {
 }
 
 impl<A> Supplies<A> {
-    /// What is to be sent to this member.
+    /// Returns the pending send for member `to`, creating it if necessary.
     pub(crate) fn of(&mut self, to: NodeId) -> &mut Supply<A> {
         let at = self.0.iter().position(|supply| supply.to == to).unwrap_or_else(|| self.add(to));
         &mut self.0[at]
     }
 
-    /// Returns the place of the new member: they are in ascending order.
+    /// Inserts an empty pending send for member `to`, and returns its position.
     #[cold]
     fn add(&mut self, to: NodeId) -> usize {
         let at = self.0.partition_point(|supply| supply.to < to);
@@ -51,17 +52,17 @@ impl<A> Supplies<A> {
         at
     }
 
-    /// Whether any member waits for entries.
+    /// Returns true if any member waits for entries.
     pub(crate) fn are_wanted(&self) -> bool {
         self.0.iter().any(|supply| supply.proposed || supply.accepted.is_some() || supply.chosen.is_some())
     }
 
-    /// Those for which no range is being filled.
+    /// Returns the pending sends for which no range is being loaded.
     pub(crate) fn idle(&mut self) -> impl Iterator<Item = &mut Supply<A>> {
         self.0.iter_mut().filter(|supply| supply.filling.is_none())
     }
 
-    /// Requested entries were sent. Returns what they were requested for.
+    /// Records that the requested range was sent to member `to`, and returns the kind of that range.
     pub(crate) fn sent(&mut self, to: NodeId) -> Option<Purpose> {
         let supply = self.of(to);
         let purpose = supply.filling.take();
@@ -74,7 +75,7 @@ impl<A> Supplies<A> {
         purpose
     }
 
-    /// A member lacks chosen entries, from `slot` on. Any member answers; what is compacted comes as a snapshot.
+    /// Handles a request for the chosen entries from `slot` on. Any member responds. Compacted entries are replaced by a snapshot.
     pub(crate) fn on_ask<M>(
         &mut self,
         (from, slot): (NodeId, Index),
@@ -93,7 +94,7 @@ impl<A> Supplies<A> {
 }
 
 impl<A> Supply<A> {
-    /// Requests the next chosen entries, if the member lacks any: a run of one ballot, which `message` announces.
+    /// Requests the next run of chosen entries with the same ballot, if the member lacks any. `message` builds the message for that ballot.
     pub(crate) fn supply_chosen<M>(
         &mut self,
         (log, commit): (&TrackedLog, Index),
@@ -103,7 +104,7 @@ impl<A> Supply<A> {
     ) -> Option<Purpose> {
         let first = self.chosen.take()?;
         let run = log.run_from(first).filter(|run| run.first <= first && first <= commit)?;
-        self.chosen = Some(first); // until it is known to be sent
+        self.chosen = Some(first); // cleared once the node reports the range as sent
         let range = EntryRange { first, last: run.last.min(commit), bytes_max };
         effects.send_entries(self.to, message(run.generation), range);
         Some(Purpose::Chosen)

@@ -1,4 +1,4 @@
-//! Sends a leader's proposals to the other members: entries from its log, and long ranges of no-ops as their first and last slot.
+//! Replication of a leader's proposals: as log entries, or as first and last slot for a long range of no-ops.
 
 use consensus_api::mutation::mutated;
 use consensus_api::record::HEADER_BYTES;
@@ -9,12 +9,12 @@ use super::proposer::Leadership;
 use super::{Body, Message, MultiPaxos, State};
 use crate::chosen::Purpose;
 
-/// So many no-ops in a row are sent as a range. Fewer are sent as entries, with those around them: otherwise holes that alternate with
-/// values would make many small frames, of which only a few may be on their way.
+/// Minimum number of consecutive no-ops that are sent as a range. Shorter runs are sent as entries, together with their neighbours.
+/// Otherwise holes that alternate with values would cause many small frames, and only a few frames may be in flight.
 const NOOPS_MIN: u64 = 64;
 
 impl MultiPaxos {
-    /// Called at the end of a proposer's step: sends what other members wait for, and a leader's proposals as far as windows allow.
+    /// Sends all that is due at the end of a proposer's step: read heartbeats, phase 1 requests, catch-up entries and proposals.
     pub(super) fn send_what_is_due(&mut self, effects: &mut Effects<Message>) {
         if matches!(&self.state, State::Proposing(leading) if leading.reads.is_round_due()) {
             self.send_heartbeats(effects);
@@ -23,13 +23,13 @@ impl MultiPaxos {
         self.propose_what_is_left(effects); // this member's own report needs no message
         self.send_past_entries();
         self.supply_what_is_wanted(effects);
-        // Without promises the ballot may not even be durable here, and must not be sent.
+        // Without a quorum of promises the ballot may not even be durable here, so it must not be sent.
         if self.has_promises() {
             self.send_accepts(effects);
         }
     }
 
-    /// Sends a leader's proposals as far as windows allow.
+    /// Sends the leader's proposals as far as flow control and the slot window allow.
     #[inline]
     fn send_accepts(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
@@ -38,7 +38,7 @@ impl MultiPaxos {
         }
     }
 
-    #[inline(never)] // most steps only find that there is nothing to send
+    #[inline(never)] // most steps have nothing to send
     fn send_unsent(&mut self, effects: &mut Effects<Message>) {
         let Self { state: State::Proposing(leading), log, limits, .. } = self else { return };
         let info = leading.info(self.commit, self.acceptor.sizes());
@@ -60,7 +60,7 @@ impl MultiPaxos {
                     let last = last_noop.min(first.plus(slots_max(limits) - 1));
                     let body = Body::AcceptNoops { tidings: info, first, last };
                     effects.send(peer.id, After::Now, Message { ballot: *ballot, body });
-                    // The receiver makes entries of them, so the window counts them as entries.
+                    // The receiver expands the range into entries, so flow control counts the size of those entries.
                     peer.sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
                 } else {
                     (supply.filling, peer.filling) = (Some(Purpose::Proposed), true);
@@ -73,7 +73,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Sends the chosen prefix to the peers that get it with no proposals.
+    /// Sends the commit index to the peers that will not receive it with a proposal.
     pub(super) fn send_commit(&mut self, effects: &mut Effects<Message>) {
         if !self.has_promises() {
             return;
@@ -88,7 +88,7 @@ impl MultiPaxos {
     }
 }
 
-/// How many no-ops make a frame.
+/// Returns the maximum number of no-ops in one message: as many as would fit into a frame as entries.
 fn slots_max(limits: &FlowLimits) -> u64 {
     ((limits.frame_bytes_max / HEADER_BYTES) as u64).clamp(1, NOOPS_MAX)
 }

@@ -1,8 +1,7 @@
 //! Dispatch of messages.
 //!
-//! The sender need not be a member: otherwise a member that was away while all others were replaced could
-//! never learn of the new ones. That is safe, because a promise or an acceptance counts only if its sender is
-//! a voter for the slot concerned.
+//! The sender need not be a member. Otherwise a member that was offline while all other members were replaced could never learn the new
+//! membership. This is safe, because a promise or an acceptance counts only if its sender is a voter for the slot concerned.
 
 use consensus_api::{After, Effects, Entry, NodeId};
 

@@ -1,4 +1,4 @@
-//! Changes of membership, as their leader carries them out.
+//! The leader's side of a membership change.
 //!
 //! ```text
 //!   request ──► new voters catch up ──► the new membership is chosen ──► no-ops fill the window ──► done, once a quorum of
@@ -6,17 +6,17 @@
 //!               if there are any)         they have caught up)              the new voters decide)    below on disk
 //! ```
 //!
-//! A membership is proposed only once all slots below are chosen. A value that a failed leader left may still be adopted by a later one; if
-//! that were a membership in a lower slot, this one would name the wrong predecessors. So at any time at most one undecided slot holds a
-//! membership.
+//! A membership is proposed only when all lower slots are chosen. A later leader may still adopt a value that a failed leader left. If that
+//! value were a membership in a lower slot, the new membership would record the wrong previous voters. So at most one undecided slot holds a
+//! membership at any time.
 //!
-//! One change is under way at a time: so there are never more than two memberships that decide about open slots, and an entry names both
-//! ([`super::configurations`]). A change that leaves the voters as they are is done as soon as it is chosen. If the leader fails, the next
-//! one fills the window; only the progress of new voters, and the request to answer, are lost.
+//! Only one change is in progress at a time. So at most 2 memberships govern open slots, and the membership entry records both
+//! ([`super::configurations`]). A change that keeps the voters is complete as soon as it is chosen. If the leader fails, the next leader
+//! fills the window; only the catch-up progress of new voters and the pending request are lost.
 //!
-//! A quorum of the new voters must have on disk that all slots below are chosen, because perhaps only the old voters have accepted the
-//! values, and the chosen prefix is otherwise kept in memory. An operator may shut the old voters down as soon as the change is done, and a
-//! power failure may follow.
+//! A quorum of the new voters must persist a commit index that covers all slots of the old voters. Only the old voters may have accepted
+//! those values, and the commit index is otherwise kept in memory. An operator may shut the old voters down as soon as the change is
+//! complete, and a power failure may follow.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -32,7 +32,7 @@ const QUORUMS: &str = "quorums of the configured sizes would not intersect among
 const NOT_NOW: &str = "this leader cannot propose in this moment; ask again";
 
 impl MultiPaxos {
-    /// An operator requests another membership.
+    /// Handles a request to change the membership to `target`.
     pub(super) fn on_change_membership(
         &mut self,
         proposal: ProposalId,
@@ -60,7 +60,7 @@ impl MultiPaxos {
             return Err(MembershipChange::UNDER_WAY);
         }
         if self.change.is_under_way() || self.is_change_open() || !self.is_settled() {
-            return Err(MembershipChange::ENDING); // or an earlier leader's
+            return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
         if leading.barrier().is_none() || self.handover.is_under_way() {
             return Err(Refusal::NotYet(NOT_NOW));
@@ -68,8 +68,8 @@ impl MultiPaxos {
         Ok(())
     }
 
-    /// A message came from a member whose disk is not recorded: this leader records that disk in the log. Not between two steps of a
-    /// change, but before the step that gives a member a vote.
+    /// Records in the log the store id of a member that has none yet. The entry is never proposed between two steps of a membership change,
+    /// but may precede the step that promotes a member to voter.
     pub(super) fn on_store_met(&mut self, member: NodeId, store: StoreId) {
         let State::Proposing(leading) = &self.state else { return };
         let may_propose = leading.barrier().is_some() && !self.handover.is_under_way();
@@ -87,7 +87,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether a membership is to be proposed, or is not known to be chosen, or is chosen and not in force for all open slots.
+    /// Returns true if a membership is waiting to be proposed, is not known to be chosen, or does not yet govern all open slots.
     pub(super) fn is_change_open(&self) -> bool {
         let waits = matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
         waits
@@ -95,15 +95,15 @@ impl MultiPaxos {
             || self.log.memberships().last().is_some_and(|entry| entry.index > self.commit)
     }
 
-    /// A membership is to be proposed, as soon as everything before it is chosen.
+    /// Queues a membership, to be proposed as soon as all lower slots are chosen.
     fn propose_membership(&mut self, proposal: ProposalId, membership: Membership) {
         if let State::Proposing(leading) = &mut self.state {
             leading.membership = Some(Box::new((proposal, membership)));
         }
     }
 
-    /// Proposes a waiting membership, once everything before the next slot is chosen. The new voters decide from the end of the window on:
-    /// a proposer that does not know this membership proposes no further.
+    /// Proposes the queued membership if all slots below the next slot are chosen. The new voters take over one window later, because a
+    /// proposer that does not know this membership cannot propose that far.
     fn place_membership(&mut self, effects: &mut Effects<Message>) {
         let (commit, window) = (self.commit, self.window);
         let State::Proposing(leading) = &mut self.state else { return };
@@ -128,7 +128,7 @@ impl MultiPaxos {
         self.propose_queued(effects);
     }
 
-    /// The members or the voters have changed: the leader sends to the current ones, and asks new voters for promises.
+    /// Updates the leader's peers after the membership has changed, and requires promises from new voters.
     pub(super) fn refresh_peers(&mut self) {
         let (members, voters) = (self.configurations.members(), self.configurations.voters());
         let (node, commit, now) = (self.node, self.commit, self.timers.now);
@@ -141,7 +141,7 @@ impl MultiPaxos {
                 Ok(at) => {
                     let mut is_replaced = peers[at].has_another_disk(store);
                     is_replaced &= !mutated("paxos/peer-outlives-its-disk");
-                    // Nothing that was known of it holds on another disk.
+                    // The recorded progress and promise do not apply to a different disk.
                     if is_replaced {
                         peers[at] = anew;
                         leading.phase_one.forget(id);
@@ -167,7 +167,8 @@ impl MultiPaxos {
         }
     }
 
-    /// More is chosen than `before`: checks whether other voters decide now, or the earlier ones no longer do.
+    /// Applies a pending change of voters after the commit index has advanced from `before`: restarts read confirmation when the new voters
+    /// take over, and drops the old voters once they govern no open slot.
     pub(super) fn follow_configurations(&mut self, before: Index) {
         let Some(first) = self.configurations.takes_effect_at() else { return };
         let commit = self.commit;
@@ -181,7 +182,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Called at the end of every step: takes the next step of a change, if the last one is done.
+    /// Advances the membership change if its previous step is complete. Called at the end of a proposer's step.
     pub(super) fn drive_change(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
         if leading.membership.is_some() {
@@ -189,7 +190,7 @@ impl MultiPaxos {
         }
         let is_voter = self.configurations.keeps_vote();
         if !self.change.is_under_way() && is_voter {
-            return; // nearly always
+            return; // the common case
         }
         let late = self.find_late();
         let (is_settled, current) = (self.is_settled(), (self.node, self.configurations.newest()));
@@ -207,7 +208,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Checks how far new voters have caught up. Returns one that takes too long, if there is one.
+    /// Checks the catch-up progress of new voters, and returns a voter that has timed out, if any.
     fn find_late(&mut self) -> Option<NodeId> {
         let Self { node, commit, patience, configurations, timers, change, state, .. } = self;
         let State::Proposing(leading) = state else { return None };
@@ -216,7 +217,7 @@ impl MultiPaxos {
         change.find_late((timers.now, *commit), (&timers.timing, *patience), current, progress)
     }
 
-    /// Whether quorums of both phases of the newest voters have on disk that everything is chosen that others decided.
+    /// Returns true if quorums of both phases among the newest voters have persisted a commit index that covers the old voters' slots.
     fn is_settled(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
         if mutated("paxos/change-done-too-early") {

@@ -1,32 +1,32 @@
-//! [`Configurations`]: which voters decide about which slot (Lamport, Malkhi, Zhou 2009, "Reconfiguring a State Machine",
-//! section 2: the configuration chosen at a slot governs from a fixed number of slots later).
+//! [`Configurations`]: the voters of each slot (Lamport, Malkhi, Zhou 2009, "Reconfiguring a State Machine", section 2: the configuration
+//! chosen at a slot governs from a fixed number of slots later).
 //!
-//! A membership chosen in slot `s` decides about the slots from `s + window` on, and the one before it about all below. No member proposes
-//! in a slot further than `window` above the slots that it knows to be chosen. So a member that proposes in a slot knows everything that is
-//! chosen up to `window` below it, and with it the one membership that decides there: by induction over slots, all proposers of a slot
-//! count quorums of the same voters, and each slot is ordinary Paxos.
+//! A membership chosen in slot `s` governs the slots from `s + window` on, and the previous membership governs all lower slots. No member
+//! proposes more than `window` slots above its commit index. So a proposer knows every value chosen `window` or more slots below its
+//! proposal, and therefore the membership that governs the proposal's slot. By induction over slots, all proposers of a slot count quorums
+//! of the same voters, and each slot is ordinary Paxos.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Membership, MembershipError, NodeId};
 
-/// The newest chosen membership and, as long as there are slots for it to decide about, the one before.
+/// The newest chosen membership and, while it still governs open slots, the previous membership.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Configurations {
     newest: Membership,
-    /// The first slot that it decides about; zero if it has the voters of the one before.
+    /// The first slot that `newest` governs. Zero if `newest` has the same voters as the previous membership.
     effective_from: Index,
     /// The membership that is being replaced.
     earlier: Option<Box<Membership>>,
-    /// The newest membership; with the outgoing voters, as the log has it, while there is an earlier one.
+    /// The newest membership. While `earlier` is set, it includes the outgoing voters, as in the log entry.
     in_force: Membership,
-    /// Whether this member is a voter of the one in force. Every step asks that.
+    /// True if this member is a voter of `in_force`. Cached, because every step reads it.
     has_vote: bool,
-    /// Whether it is a voter of the newest.
+    /// True if this member is a voter of `newest`.
     keeps_vote: bool,
 }
 
 impl Configurations {
-    /// The memberships in use at `node`. `chosen` is the newest chosen one, as the log has it.
+    /// Derives the configurations of `node` from `chosen`, the newest chosen membership as stored in the log.
     pub(super) fn new(node: NodeId, chosen: Membership, commit: Index) -> Result<Self, MembershipError> {
         let effective_from = chosen.effective_from().unwrap_or_default();
         let newest = match chosen.effective_from() {
@@ -40,39 +40,39 @@ impl Configurations {
         Ok(Self { newest, effective_from, earlier, in_force, has_vote, keeps_vote })
     }
 
-    /// The newest membership, without the outgoing voters.
+    /// Returns the newest membership, without the outgoing voters.
     pub(super) const fn newest(&self) -> &Membership {
         &self.newest
     }
 
-    /// All members, outgoing voters included.
+    /// Returns the membership that includes the outgoing voters.
     pub(super) const fn in_force(&self) -> &Membership {
         &self.in_force
     }
 
-    /// The membership that decides about a slot, which must be open or the newest chosen one.
+    /// Returns the membership that governs `slot`. The slot must be open, or be the newest chosen slot.
     pub(super) fn at(&self, slot: Index) -> &Membership {
         let mut decide = slot < self.effective_from;
         decide &= !mutated("paxos/change-in-force-at-once");
         self.earlier.as_deref().filter(|_| decide).unwrap_or(&self.newest)
     }
 
-    /// The last slot that the same membership decides about, as far as is known.
+    /// Returns the last slot that is known to be governed by the same membership as `slot`.
     pub(super) fn last_alike(&self, slot: Index) -> Index {
         if slot < self.effective_from { self.effective_from.prev() } else { Index(u64::MAX) }
     }
 
-    /// The first slot that the newest membership decides about; zero if the one before had the same voters.
+    /// Returns the first slot that the newest membership governs, or zero if the voters did not change.
     pub(super) const fn effective_from(&self) -> Index {
         self.effective_from
     }
 
-    /// As [`effective_from`](Self::effective_from), as long as that slot or one before it is not known to be chosen.
+    /// Returns [`effective_from`](Self::effective_from) until the commit index has reached that slot.
     pub(super) fn takes_effect_at(&self) -> Option<Index> {
         self.earlier.as_ref().map(|_| self.effective_from)
     }
 
-    /// Takes note that everything up to `commit` is chosen. Returns whether the earlier membership no longer decides about any open slot.
+    /// Records a new commit index. Returns true if the previous membership has thereby stopped governing open slots.
     pub(super) fn committed(&mut self, commit: Index) -> bool {
         let is_over = self.earlier.is_some() && self.effective_from <= commit;
         if is_over {
@@ -82,32 +82,32 @@ impl Configurations {
         is_over
     }
 
-    /// The memberships that decide about open slots.
+    /// Returns the memberships that govern open slots.
     pub(super) fn in_use(&self) -> impl Iterator<Item = &Membership> {
         self.earlier.as_deref().into_iter().chain([&self.newest])
     }
 
-    /// Whether this member has a vote about any open slot.
+    /// Returns true if this member is a voter for any open slot.
     pub(super) const fn has_vote(&self) -> bool {
         self.has_vote
     }
 
-    /// Whether this member is a voter of the newest membership.
+    /// Returns true if this member is a voter of the newest membership.
     pub(super) const fn keeps_vote(&self) -> bool {
         self.keeps_vote
     }
 
-    /// Whether `node` has a vote about any open slot.
+    /// Returns true if `node` is a voter for any open slot.
     pub(super) fn is_voter(&self, node: NodeId) -> bool {
         self.in_force.is_voter(node)
     }
 
-    /// All members, outgoing voters included, in ascending order.
+    /// Returns all members, including outgoing voters, in ascending order.
     pub(super) fn members(&self) -> Vec<NodeId> {
         sorted(self.in_use().flat_map(Membership::members))
     }
 
-    /// All voters of any open slot, in ascending order.
+    /// Returns the voters of all open slots, in ascending order.
     pub(super) fn voters(&self) -> Vec<NodeId> {
         sorted(self.members().into_iter().filter(|member| self.is_voter(*member)))
     }

@@ -1,5 +1,5 @@
-//! Elections: when a member begins a ballot. First a quorum must agree that it has no active leader. How up to date the candidate's log is
-//! does not matter, because phase 1 brings what it lacks.
+//! Elections: pre-vote and the start of a ballot. A quorum must first confirm that it has no active leader. Unlike in Raft, the candidate's
+//! log need not be up to date, because phase 1 recovers the missing values.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Generation, Index, Membership, NodeId};
@@ -10,29 +10,29 @@ use super::{Body, Message, MultiPaxos, State};
 use crate::quorum::Phase;
 use crate::quorum_config::QuorumConfig;
 
-/// A member that asks whether it would be elected.
+/// The state of a pre-vote.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct PreElection {
-    /// Identifies the question, so that late answers to earlier ones do not count. Never promised.
+    /// Identifies the pre-vote, so that late responses to earlier pre-votes do not count. This ballot is not promised.
     pub(super) ballot: Generation,
-    /// The members that agree, the candidate included.
+    /// The members that granted the pre-vote, including the candidate.
     pub(super) agreed: Vec<NodeId>,
-    /// All voters must agree, and not only a quorum.
+    /// True for an early campaign, which needs the pre-votes of all voters instead of a quorum.
     pub(super) needs_all: bool,
 }
 
 impl MultiPaxos {
-    /// No message of a leader came for an election timeout, or none since the start of this member.
+    /// Starts a pre-vote after an election timeout without a leader's message, or early if there has been no leader since the start.
     pub(super) fn on_election_due(&mut self, effects: &mut Effects<Message>) {
         let needs_all = self.timers.take_early();
         if !needs_all {
             self.timers.draw_election();
         }
-        self.learner.asked = false; // the member asked may be gone
+        self.learner.asked = false; // the member that was asked may be down
         if !self.configurations.has_vote() {
             return self.exchange_commits(effects);
         }
-        // With a disk that hangs no promise could become durable, and no value after it.
+        // With a hung disk, neither the promise nor any later value could become durable.
         if self.log.is_disk_hung(self.timers.now, &self.timers.timing) {
             return;
         }
@@ -48,7 +48,7 @@ impl MultiPaxos {
         self.count_agreement(effects);
     }
 
-    /// This member can reach others: if there is no leader, it need not wait for a whole timeout.
+    /// Schedules an early campaign, staggered by this member's position among the voters, if the member has no active leader.
     pub(super) fn hasten_by_place(&mut self) {
         let place = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
@@ -61,12 +61,12 @@ impl MultiPaxos {
         }
     }
 
-    /// A member without a vote, whose leader is silent, exchanges chosen prefixes with the others. It may have a vote by now without
-    /// knowing: if it is the only voter left, no other member could begin a ballot.
+    /// Exchanges commit indices with the other members when a non-voter's leader has timed out. This member may have become a voter without
+    /// knowing it. If it is the only voter left, no other member could start a ballot.
     fn exchange_commits(&mut self, effects: &mut Effects<Message>) {
         let Some(ballot) = self.acceptor.next_ballot(self.node) else { return };
         if let State::Following(following) = &mut self.state {
-            following.heard = false; // messages of the lost leader are not waited for any longer
+            following.heard = false; // stop waiting for entries from the lost leader
         }
         let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.sizes() };
         for member in self.configurations.members().into_iter().filter(|member| *member != self.node) {
@@ -74,12 +74,12 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether there are other members to ask.
+    /// Returns true if the membership contains any other member.
     pub(super) fn knows_others(&self) -> bool {
         self.configurations.in_use().flat_map(Membership::members).any(|member| member != self.node)
     }
 
-    /// A member asks whether it would be elected. No promise changes (omnipaxos #1: ballots that spread by gossip depose healthy leaders).
+    /// Responds to a pre-vote request. The promise does not change (omnipaxos #1: ballots that spread by gossip depose healthy leaders).
     pub(super) fn on_pre_elect(
         &mut self,
         from: NodeId,
@@ -93,8 +93,8 @@ impl MultiPaxos {
         self.hear_commit(from, commit, effects);
     }
 
-    /// Whether a candidate or proposer has the same settings as this member. One with others gets no answer. So a minority with other
-    /// settings begins no ballot, and never writes them to disk.
+    /// Returns true if a candidate or proposer has the same [`QuorumConfig`] as this member. Other senders get no response, so a
+    /// misconfigured minority never starts a ballot and never persists its settings.
     pub(super) fn is_alike(
         &mut self,
         from: NodeId,
@@ -108,8 +108,8 @@ impl MultiPaxos {
         })
     }
 
-    /// Whether there is an active leader: its last message came within the shortest election timeout or, on the leader itself, a quorum
-    /// answered within it.
+    /// Returns true if a leader's message arrived within the minimum election timeout. On the leader, returns true if a quorum responded
+    /// within that time.
     fn has_live_leader(&mut self) -> bool {
         match &self.state {
             State::Following(following) => following.heard && !self.timers.is_long_ago(self.timers.contact),
@@ -137,7 +137,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Quorums of both phases must agree: one is needed to become the leader, the other to stay it.
+    /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase 1 to be elected, and phase 2 to stay.
     fn count_agreement(&mut self, effects: &mut Effects<Message>) {
         let State::PreElection(pre_election) = &self.state else { return };
         let agrees = |voter| pre_election.agreed.contains(&voter);
@@ -151,9 +151,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Begins a ballot of its own. The first promise is this member's own, and the ballot is sent to others only once that is durable: so
-    /// no ballot is begun twice, even after a crash (phxpaxos #145). `after` is the ballot whose leader transfers leadership to this
-    /// member; zero if none does.
+    /// Starts phase 1 with a new ballot. The ballot is sent only once this member's own promise is durable, so no ballot is started twice,
+    /// even after a crash (phxpaxos #145). `after` is the ballot whose leader transfers leadership to this member, or zero.
     pub(super) fn begin_ballot(&mut self, after: Generation, effects: &mut Effects<Message>) {
         let ballot = self.acceptor.next_ballot(self.node).filter(|_| self.may_promise(self.node, after));
         let Some(ballot) = ballot else { return };
@@ -180,8 +179,8 @@ impl MultiPaxos {
         voters
     }
 
-    /// Another member has promised a higher ballot. This one steps down; its next ballot follows after a random wait, and begins with phase
-    /// 1. (A leader that only raised its ballot would propose in slots for which it has no promises.)
+    /// Steps down because another member has promised a higher ballot. The next ballot follows after a random timeout, and starts with
+    /// phase 1. A leader that merely raised its ballot would propose in slots for which it has no promises.
     pub(super) fn on_nack(
         &mut self,
         ballot: Generation,
@@ -202,13 +201,13 @@ impl MultiPaxos {
         }
     }
 
-    /// Steps down. The promise stays valid, and so does everything that was accepted.
+    /// Becomes a follower. The promise and all accepted values stay valid.
     pub(super) fn step_down(&mut self, effects: &mut Effects<Message>) {
         self.stop_proposing(effects);
         self.state = State::Following(Following::default());
     }
 
-    /// Ends what only a proposer does, if this member is one.
+    /// Rejects pending reads and ends any membership change or leadership transfer, if this member is a proposer.
     pub(super) fn stop_proposing(&mut self, effects: &mut Effects<Message>) {
         if let State::Proposing(leading) = &mut self.state {
             leading.reads.refuse_all(effects);

@@ -1,4 +1,4 @@
-//! The acceptor's side: promises, acceptances, and what is chosen according to the leader.
+//! The acceptor's message handlers: promises, acceptances, and the leader's commit index.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
@@ -9,34 +9,34 @@ use super::{Body, LeaderInfo, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, is_well_formed};
 use crate::quorum_config::differ;
 
-/// What a member knows of the proposer whose ballot it has promised.
+/// A follower's view of the proposer whose ballot it has promised.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Following {
-    /// Its messages arrive: the last one came before the election timeout was over.
+    /// True from the proposer's first message until the election timeout expires.
     pub(super) heard: bool,
-    /// Its barrier; zero while it takes no proposals.
+    /// The slot of the leader's barrier no-op. Zero until the leader accepts proposals.
     barrier: Index,
-    /// The chosen prefix that it last reported.
+    /// The highest commit index that the leader has announced.
     pub(super) announced: Index,
 }
 
 impl Following {
-    /// Whether the proposer takes proposals.
+    /// Returns true if the leader is active and accepts proposals.
     pub(super) fn serving(&self) -> bool {
         self.heard && self.barrier > Index::ZERO
     }
 
-    /// The proposer's barrier, once known.
+    /// Returns the slot of the leader's barrier no-op, if the leader is serving.
     pub(super) fn barrier(&self) -> Option<Index> {
         self.serving().then_some(self.barrier)
     }
 }
 
 impl MultiPaxos {
-    /// Phase 1: a proposer asks for a promise, or for another part of the report that goes with it.
+    /// Handles a phase 1 request for a promise, or for the next part of the report of accepted values.
     ///
-    /// The promise is for all slots at once. The reported entries need not be durable, and are read after the promise:
-    /// from then on only this very ballot changes them.
+    /// The promise covers all slots. The reported entries need not be durable. They are read after the promise is made, and from then on only
+    /// the promised ballot can change them.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -51,7 +51,7 @@ impl MultiPaxos {
             return self.nack(from, ballot, effects);
         }
         if ballot > self.acceptor.promised() && !self.may_promise(from, after) {
-            return; // it asks again with each heartbeat
+            return; // the proposer retries at every heartbeat interval
         }
         if ballot > self.acceptor.promised() {
             self.promise(ballot, effects);
@@ -64,7 +64,7 @@ impl MultiPaxos {
         let part = self.report(slot);
         match (self.acceptor.unsynced(), part.accepted == Generation::ZERO) {
             (None, false) => self.supplies.of(from).accepted = Some((ballot, slot)),
-            // Messages with entries cannot wait for a write: the first answer has none, and the proposer asks again.
+            // A message with entries cannot wait for a write, so the first response has none, and the proposer asks again.
             (Some(seq), false) => {
                 let nothing = Part { upto: part.from.prev(), accepted: Generation::ZERO, ..part };
                 effects.send(from, After::Durable(seq), self.promise_message(ballot, nothing));
@@ -76,8 +76,8 @@ impl MultiPaxos {
         }
     }
 
-    /// The next part of the report, from slot `from` on: a run of one ballot, or the hole before the next one. Slots
-    /// that are known to be chosen are not reported: the message contains the chosen prefix.
+    /// Returns the part of the phase 1 report that starts at `from`: a run of one ballot, or the hole before the next run. Slots up to the
+    /// commit index are skipped, because the promise contains the commit index.
     pub(super) fn report(&self, from: Index) -> Part {
         let from = from.max(self.reported_commit().next());
         let last = self.log.last();
@@ -94,7 +94,7 @@ impl MultiPaxos {
         Message { ballot, body: Body::Promise { from, upto, accepted, commit, last } }
     }
 
-    /// The chosen prefix that a proposer gets with a promise.
+    /// Returns the commit index to send with a promise.
     fn reported_commit(&self) -> Index {
         if mutated("paxos/chosen-not-reported") {
             return Index::ZERO;
@@ -107,8 +107,8 @@ impl MultiPaxos {
         effects.send(to, After::Now, Message { ballot, body });
     }
 
-    /// Takes note of a message from the proposer of `ballot`, which has its promises. Returns `false` if the message
-    /// needs no further handling.
+    /// Validates and records a message from the leader of `ballot`, which has a quorum of promises. Returns `false` if the message must
+    /// not be processed further.
     pub(super) fn hear_leader(
         &mut self,
         from: NodeId,
@@ -117,7 +117,7 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) -> bool {
         if ballot.node != from {
-            return false; // only its owner sends messages of a ballot
+            return false; // only a ballot's owner may send messages at that ballot
         }
         if !self.acceptor.obeys(ballot) {
             self.nack(from, ballot, effects);
@@ -158,8 +158,8 @@ impl MultiPaxos {
         true
     }
 
-    /// Phase 2: accepts what the leader proposes, slot by slot, independently of the slots below and above (Lamport
-    /// 2001, section 2.2, P1a). A slot that is known to be chosen stays unchanged, and the answer reports it as chosen.
+    /// Handles a phase 2 request. Each slot is accepted independently of lower and higher slots (Lamport 2001, section 2.2, P1a). A slot that
+    /// is known to be chosen stays unchanged, and the commit index in the response reports it as chosen.
     pub(super) fn on_accept(
         &mut self,
         from: NodeId,
@@ -169,7 +169,7 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         if !is_well_formed(entries) || entries.iter().any(|entry| entry.generation != ballot) {
-            return; // read from the leader's log before it proposed in these slots: counts as lost
+            return; // read from the leader's log before the leader proposed in these slots; treat as lost
         }
         let commit = self.commit;
         for entry in &mut *entries {
@@ -178,8 +178,8 @@ impl MultiPaxos {
                 self.log.put(self.timers.now, Entry { body, ..*entry }, effects);
             }
         }
-        // Only entries of this message are acknowledged, and only those that the log holds at this very ballot, as all above the
-        // chosen prefix do now.
+        // Acknowledge only entries of this message that the log holds at exactly this ballot. That now includes all entries above the
+        // commit index.
         let holds = |entry: &Entry| entry.index > commit || self.holds_at(entry, ballot);
         let mut acknowledged = false;
         for held in entries.chunk_by(|a, b| holds(a) == holds(b)) {
@@ -199,7 +199,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Phase 2 for a range: exactly the acceptances of its slots.
+    /// Handles a phase 2 request for a range of no-ops, exactly like a request with one no-op entry per slot.
     pub(super) fn on_accept_noops(
         &mut self,
         from: NodeId,
@@ -209,7 +209,7 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         if first == Index::ZERO || first > last || last.since(first) >= NOOPS_MAX {
-            return; // no correct leader sends this: it counts as lost
+            return; // no correct leader sends this; treat as lost
         }
         let mut noops: Vec<Entry> = (first.0..=last.0).map(|slot| Entry::noop(ballot, Index(slot))).collect();
         self.on_accept(from, ballot, round, &mut noops, effects);
@@ -223,8 +223,8 @@ impl MultiPaxos {
         self.log.ballot_at(entry.index) == Some(ballot)
     }
 
-    /// The leader reported its chosen prefix. A slot counts as chosen only if it holds what *this* leader proposed in
-    /// it: a value of an earlier ballot may not be the chosen one.
+    /// Advances the commit index towards the index that the leader announced. A slot counts as chosen only if it holds *this* leader's
+    /// proposal, because a value of an earlier ballot may differ from the chosen value.
     pub(super) fn follow_commit(&mut self, effects: &mut Effects<Message>) {
         let State::Following(Following { announced, .. }) = self.state else { return };
         let ballot = self.acceptor.promised();

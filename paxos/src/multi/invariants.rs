@@ -1,5 +1,5 @@
-//! The invariants of Multi-Paxos as asserts, in three forms: of one state, of one step, of a whole cluster. An engine knows the ballots in
-//! its log, not the values; the simulator checks that equal ballots mean equal values.
+//! The invariants of Multi-Paxos, as assertions on a state, on a step and on a whole cluster. Each check returns the number of assertions
+//! evaluated. An engine knows the ballots in its log but not the values; the simulator checks that equal ballots mean equal values.
 
 use consensus_api::{Index, Invariants, Membership, ReadQueue};
 
@@ -18,7 +18,7 @@ impl MultiPaxos {
     }
 }
 
-/// Panics unless this state on its own is sound.
+/// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     let mut laws = Invariants::default();
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
@@ -127,7 +127,7 @@ fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut 
     }
 }
 
-/// Panics unless `after` may follow `before` in one step.
+/// Panics if a single step must not lead from `before` to `after`.
 pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
     let mut laws = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut laws);
@@ -140,7 +140,7 @@ pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
     laws.0
 }
 
-/// The memberships that were learned to be chosen in one step.
+/// Returns the memberships that became committed between `before` and `after`.
 fn chosen_in_step(before: &MultiPaxos, after: &MultiPaxos) -> Vec<Membership> {
     let entries = after.log.memberships().iter();
     let new = entries.filter(|entry| entry.index > before.commit && entry.index <= after.commit);
@@ -157,7 +157,7 @@ fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership],
     for peer in &old.peers {
         let later = new.peer(peer.id);
         laws.hold(later.is_some() || peer.leaving.is_some(), "only removed members are forgotten");
-        // A leader that learns of several memberships at once may learn that a peer was removed, and added again with this disk.
+        // Among several memberships committed in one step, a peer may have been removed and then added again with the same disk.
         let mut disks = chosen.iter().map(|membership| membership.store(peer.id));
         let has_its_disk = !disks.any(|store| peer.has_another_disk(store));
         let confirmed = later.filter(|later| has_its_disk && !peer.has_another_disk(later.store));
@@ -168,7 +168,7 @@ fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership],
     }
 }
 
-/// Panics unless these states of one cluster's members may exist together.
+/// Panics if these members of one cluster must not be in these states at the same time.
 pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
     let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
@@ -185,7 +185,7 @@ pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
     laws.0
 }
 
-/// Two members with the same chosen prefix agree on the voters of every open slot, unless one of them waits to be added.
+/// Checks that two members with the same commit index agree on the voters of every open slot, unless either is waiting to be added.
 fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, laws: &mut Invariants) {
     let knows_no_voters = |member: &MultiPaxos| member.configurations.newest().voters().is_empty();
     if one.commit != other.commit || knows_no_voters(one) || knows_no_voters(other) {
@@ -208,12 +208,12 @@ fn check_votes(leading: &Leadership, member: &MultiPaxos, laws: &mut Invariants)
         !counted || member.acceptor.promised() >= leading.ballot,
         "a member that promised a ballot accepts none below it",
     );
-    // Values and messages of a ballot come from its one proposer only.
+    // Only a ballot's owner proposes values at that ballot.
     let beyond = member.log.of_ballot(leading.next, leading.ballot);
     laws.hold(beyond.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
-/// If no member has promised a higher ballot, the proposer of this one has seen all that may be chosen.
+/// Checks that the leader with the highest promised ballot has seen every value that may be chosen.
 fn check_leader_among(
     leader: &MultiPaxos,
     leading: &Leadership,

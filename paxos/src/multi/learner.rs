@@ -1,4 +1,4 @@
-//! The learner's part: it learns what is chosen from any member that knows, and answers members that ask.
+//! Catch-up: requests chosen entries from any member that has them, and stores the entries received.
 
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
@@ -7,9 +7,9 @@ use super::{Body, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, are_chosen};
 
 impl MultiPaxos {
-    /// Another member reports that everything up to `commit` is chosen.
+    /// Handles the commit index that another member has reported.
     ///
-    /// A follower with an active leader waits for the entries on their way; any other member asks at once.
+    /// A follower with an active leader waits for the entries in flight. Any other member requests missing entries at once.
     pub(super) fn hear_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
         if from != self.node {
             self.learner.hear(from, commit);
@@ -21,7 +21,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Called with every heartbeat: asks for chosen entries that were lost on their way, if any were.
+    /// Requests chosen entries that were lost in transit, if any. Called at every heartbeat.
     pub(super) fn catch_up(&mut self, effects: &mut Effects<Message>) {
         if let State::Following(following) = &self.state {
             self.learner.hear(self.acceptor.promised().node, following.announced);
@@ -37,14 +37,14 @@ impl MultiPaxos {
         }
     }
 
-    /// A leader does not propose again what was chosen before its ballot. It sends these entries to members that lack some, which then ask
-    /// for the rest without waiting for a heartbeat.
+    /// Sends entries that were chosen before this ballot to the peers that lack them, because a leader does not propose those again. The
+    /// peers then request the rest without waiting for a heartbeat.
     pub(super) fn send_past_entries(&mut self) {
         let State::Proposing(leading) = &mut self.state else { return };
         let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else { return };
         let (log, known) = (&self.log, self.commit.min(barrier.prev()));
         if leading.peers.iter().all(|peer| peer.commit >= known) {
-            return; // nearly always
+            return; // the common case
         }
         let is_past =
             |slot: &Index| *slot <= known && *slot > log.compacted() && log.ballot_at(*slot) != Some(ballot);
@@ -58,10 +58,10 @@ impl MultiPaxos {
         lacking.into_iter().for_each(|(peer, slot)| self.supplies.of(peer).chosen = Some(slot));
     }
 
-    /// These entries are chosen. Taken as far as they continue the chosen prefix.
+    /// Stores chosen entries, as far as they extend the commit index without a gap.
     ///
-    /// They come with a ballot at or above the one at which they were chosen. If the slot holds a value of that ballot or a higher one, it
-    /// is the same value: every later ballot proposes what was chosen.
+    /// `ballot` is at or above the ballot at which the entries were chosen. A slot that holds a value of `ballot` or higher already holds the
+    /// chosen value, because every later ballot proposes that value.
     pub(super) fn on_learn(
         &mut self,
         from: NodeId,
@@ -83,7 +83,7 @@ impl MultiPaxos {
                 break;
             }
             if self.log.ballot_at(entry.index).is_none_or(|held| held < ballot) {
-                // Storing a value of a ballot promises that ballot. A proposer of a lower one learns from it that it was replaced.
+                // Storing a value promises its ballot. A proposer with a lower ballot thereby steps down.
                 if ballot > self.acceptor.promised() {
                     self.promise(ballot, effects);
                 }
@@ -92,7 +92,7 @@ impl MultiPaxos {
             self.commit_upto(entry.index, effects);
         }
         if self.commit > before {
-            self.follow_commit(effects); // slots above, proposed by the leader, may have waited for these
+            self.follow_commit(effects); // higher slots that the leader proposed may have been waiting for this gap to close
         }
         let source = self.learner.learnt((from, commit), (before, self.commit));
         self.ask(source, effects);

@@ -5,128 +5,128 @@ use consensus_api::{DurableState, Generation, Index, Lane, MessageError, ReadRou
 
 use crate::quorum_config::QuorumConfig;
 
-/// A message from one member to another.
+/// A Multi-Paxos message from one member to another.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
-    /// The ballot that it belongs to; in an answer, that of the message answered.
+    /// The ballot of the message. A response carries the ballot of its request.
     pub ballot: Generation,
-    /// The content.
+    /// The kind of message and its fields.
     pub body: Body,
 }
 
-/// What every message of a leader contains.
+/// The leader state that every heartbeat, commit and phase 2 message carries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LeaderInfo {
-    /// Everything up to here is chosen.
+    /// The leader's commit index.
     pub commit: Index,
-    /// The no-op after which the leader's own proposals begin; [`Index::ZERO`] while it still adopts what its predecessors left, and takes
-    /// no proposals.
+    /// The slot of the no-op after which the leader's own proposals start. [`Index::ZERO`] while the leader is still recovering the values
+    /// of earlier ballots, and accepts no proposals.
     pub barrier: Index,
-    /// The newest read.
+    /// The newest read confirmation round.
     pub round: ReadRound,
-    /// The leader's settings, which a quorum shares, because it has promised.
+    /// The leader's quorum configuration. A quorum shares this configuration, because a quorum has promised the ballot.
     pub sizes: QuorumConfig,
 }
 
-/// The kinds of message.
+/// The kinds of Multi-Paxos message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Body {
-    /// Asks whether this member would be elected. Changes nothing anywhere.
+    /// Pre-vote request: asks whether the sender could be elected. Changes no promise.
     PreElect {
-        /// Everything up to here is chosen, as far as the sender knows.
+        /// The sender's commit index.
         commit: Index,
-        /// The sender's settings. Members with others do not answer.
+        /// The sender's quorum configuration. A member with a different configuration does not respond.
         sizes: QuorumConfig,
     },
-    /// Answers [`PreElect`](Self::PreElect).
+    /// Pre-vote response to [`PreElect`](Self::PreElect).
     PreElectAck {
-        /// This member has no active leader.
+        /// True if the pre-vote is granted: the sender has no active leader, and has granted no lease that is still valid.
         agreed: bool,
-        /// As in [`PreElect`](Self::PreElect).
+        /// The sender's commit index.
         commit: Index,
-        /// The ballot that this member has promised: a new one must be higher.
+        /// The ballot that the sender has promised. A new ballot must be higher.
         promised: Generation,
     },
-    /// Phase 1: promise this ballot for all slots, and report what was accepted from this slot on.
+    /// Phase 1 request: asks for a promise for all slots, and for a report of the accepted values.
     Prepare {
         /// The first slot to report.
         from: Index,
-        /// The ballot whose leader has transferred leadership to the sender: a lease granted at that ballot is no obstacle.
-        /// [`Generation::ZERO`] if none has.
+        /// The ballot whose leader has transferred leadership to the sender, or [`Generation::ZERO`]. A lease granted at that ballot does
+        /// not block the promise.
         after: Generation,
-        /// The sender's settings. Members with others give no promise.
+        /// The sender's quorum configuration. A member with a different configuration does not promise.
         sizes: QuorumConfig,
     },
-    /// Answers [`Prepare`](Self::Prepare): the ballot is promised, durably, for all slots. Reports a part of what was
-    /// accepted: the entries beside it; or, if there are none, that nothing was accepted in a range of slots.
+    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for all slots. Carries one part of the report: either
+    /// accepted entries, or a range of slots in which nothing was accepted.
     Promise {
         /// The first slot of this part of the report.
         from: Index,
-        /// Without entries: nothing was accepted in the slots up to here.
+        /// In a message without entries, the last slot of the empty range.
         upto: Index,
-        /// With entries: the ballot at which all of them were accepted.
+        /// In a message with entries, the ballot at which all the entries were accepted.
         accepted: Generation,
-        /// Everything up to here is chosen, and not reported.
+        /// The sender's commit index. Slots up to this index are not reported.
         commit: Index,
-        /// The highest slot in which anything was accepted.
+        /// The highest slot in which the sender has accepted a value.
         last: Index,
     },
-    /// A higher ballot has been promised.
+    /// Rejects a request, because the sender has promised a higher ballot.
     Nack {
-        /// That ballot.
+        /// The ballot that the sender has promised.
         promised: Generation,
     },
-    /// Phase 2: accept the entries beside this message.
+    /// Phase 2 request: asks the receiver to accept the attached entries.
     Accept(LeaderInfo),
-    /// Phase 2 for a whole range: accept a no-op in each of these slots. The same as [`Accept`](Self::Accept) with that many
-    /// no-ops beside it, of which there are at most [`NOOPS_MAX`].
+    /// Phase 2 request for a range of at most [`NOOPS_MAX`] slots. Equivalent to [`Accept`](Self::Accept) with one no-op entry per slot.
     AcceptNoops {
-        /// As beside entries.
+        /// The leader state, as in [`Accept`](Self::Accept).
         tidings: LeaderInfo,
         /// The first slot.
         first: Index,
         /// The last slot.
         last: Index,
     },
-    /// Answers [`Accept`](Self::Accept) and [`AcceptNoops`](Self::AcceptNoops): these slots durably hold what this ballot proposed in them.
+    /// Phase 2 response to [`Accept`](Self::Accept) and [`AcceptNoops`](Self::AcceptNoops): the slots durably hold this ballot's proposals.
     Accepted {
-        /// The first of them.
+        /// The first accepted slot.
         first: Index,
-        /// The last of them.
+        /// The last accepted slot.
         last: Index,
-        /// Everything up to here is chosen, as far as the sender knows.
+        /// The sender's commit index.
         commit: Index,
-        /// As in the message answered.
+        /// The read confirmation round of the request.
         round: ReadRound,
     },
-    /// The leader is active. Never waits behind entries.
+    /// A leader's heartbeat. Never queued behind entries.
     Heartbeat(LeaderInfo),
-    /// Answers [`Heartbeat`](Self::Heartbeat).
+    /// Heartbeat response to [`Heartbeat`](Self::Heartbeat).
     Heard {
-        /// Everything up to here is chosen, as far as the sender knows.
+        /// The sender's commit index.
         commit: Index,
-        /// As in the message answered.
+        /// The read confirmation round of the request.
         round: ReadRound,
-        /// Everything up to here is chosen, according to the sender's disk: it will know that after a crash, too.
+        /// The commit index that the sender has persisted, and will still know after a crash.
         remembered: Index,
     },
-    /// The chosen prefix has grown, and no entries are on their way that would carry it. Not answered.
+    /// Announces a new commit index when no pending entries would carry it. Has no response.
     Commit(LeaderInfo),
-    /// The leader transfers leadership: the receiver begins a ballot now.
+    /// Transfers leadership: the receiver starts a ballot at once. Corresponds to Raft's `TimeoutNow`.
     TakeOver,
-    /// Asks for chosen entries.
+    /// Catch-up request for chosen entries.
     Ask {
-        /// The first one wanted.
+        /// The first requested slot.
         from: Index,
     },
-    /// Answers [`Ask`](Self::Ask): the entries beside it are chosen. Its ballot is theirs.
+    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message carries the ballot of the entries.
     Learn {
-        /// Everything up to here is chosen.
+        /// The sender's commit index.
         commit: Index,
     },
 }
 
-/// The most slots of one [`Body::AcceptNoops`]: a few bytes must not make an acceptor write without end. As entries they take 1.1 MiB.
+/// Maximum number of slots in a [`Body::AcceptNoops`], so that a tiny message cannot cause an unbounded write. As entries, these slots take
+/// 1.1 MiB.
 pub const NOOPS_MAX: u64 = 16_384;
 
 impl consensus_api::Message for Message {

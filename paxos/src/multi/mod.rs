@@ -46,56 +46,56 @@ use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::Mismatched;
 
-/// The Multi-Paxos engine. See the [crate's page](crate).
+/// The Multi-Paxos engine. The [crate documentation](crate) describes the protocol.
 #[derive(Clone, Debug)]
 pub struct MultiPaxos {
     node: NodeId,
     initial_members: Membership,
-    /// Which voters decide about which slot.
+    /// The voters of each open slot.
     configurations: Configurations,
     quorums: Quorums,
     limits: FlowLimits,
-    /// So many slots may be open: proposed, and not chosen.
+    /// Maximum number of slots above the commit index in which a leader may propose.
     window: u64,
-    /// How long a lease holds, if there are leases.
+    /// Duration of a leader lease. `None` if leases are disabled.
     lease: Option<Duration>,
-    /// How long new voters may take to catch up.
+    /// Maximum time for new voters to catch up.
     patience: Duration,
 
     acceptor: Acceptor,
-    /// Voters with other settings than this member.
+    /// Voters whose quorum configuration differs from this member's.
     mismatched: Mismatched,
     log: TrackedLog,
-    /// Everything up to here is chosen, and the slots that are not compacted hold what is.
+    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are compacted.
     commit: Index,
     applied: Index,
     learner: Learner,
-    /// Proposals of ballots below this were last reported as unknown.
+    /// The outcome of proposals at ballots below this ballot has been reported as unknown.
     given_up: Generation,
     watermark: Watermark,
 
     state: State,
-    /// The change of membership that this leader carries out.
+    /// The membership change that this leader is executing.
     change: MembershipChange,
     handover: Handover,
-    /// Entries to send. A proposer requests a report at its ballot, from a slot on.
+    /// Entries to send. A request for a phase 1 report consists of the proposer's ballot and the first slot.
     supplies: Supplies<(Generation, Index)>,
     timers: ElectionTimers,
-    /// Until then only the leader that it follows gets a promise, because this member has granted that leader a lease.
-    /// Ends with the next promise: a proposer that gets one, or has a quorum of them elsewhere, violates no lease.
+    /// Expiry of the lease granted to the current leader. Until then, only that leader gets a promise. The next promise ends the grant,
+    /// because a proposer that gets the promise, or has a quorum of promises elsewhere, violates no lease.
     granted_until: Time,
-    /// Working space for quorum arithmetic.
+    /// Scratch buffer for quorum arithmetic.
     scratch: Vec<u64>,
 }
 
-/// What this member does besides accepting.
+/// The role of a member. A member is also an acceptor in every role.
 #[derive(Clone, Hash, Debug)]
 enum State {
     /// Follows the proposer whose ballot it has promised.
     Following(Following),
-    /// Asks whether it would be elected.
+    /// Runs a pre-vote.
     PreElection(PreElection),
-    /// Proposes: collects promises, adopts the values that earlier ballots left, then serves clients.
+    /// Collects promises, recovers the values of earlier ballots, and then serves clients as the leader.
     Proposing(Box<Leadership>),
 }
 
@@ -129,19 +129,19 @@ impl Engine for MultiPaxos {
                 self.watermark.made_durable(seq);
                 self.on_own_votes_durable(seq);
                 if matches!(self.state, State::Following(_)) && !self.supplies.are_wanted() {
-                    return; // nothing follows from it
+                    return; // nothing else depends on this event
                 }
             }
             Event::Applied(index) => {
                 assert!(index <= self.commit, "only what is committed is applied");
                 self.applied = self.applied.max(index);
-                return; // nothing follows from it
+                return; // nothing else depends on this event
             }
             Event::Sent(sent) => {
                 sent.iter().for_each(|sent| self.on_sent(sent));
                 let has_sent_all = sent.iter().all(|sent| sent.last == self.log.last());
                 if has_sent_all && !self.supplies.are_wanted() {
-                    return; // no more is to be sent
+                    return; // nothing is left to send
                 }
             }
             Event::Loaded { to } => self.on_loaded(to),
@@ -153,7 +153,7 @@ impl Engine for MultiPaxos {
                 self.watermark.write(effects.newest_write(), index);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
-            Event::SnapshotSent { .. } => {} // a member that still lacks something asks again
+            Event::SnapshotSent { .. } => {} // a member that still lacks entries asks again
             Event::StoreMet { member, store } => self.on_store_met(member, store),
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
@@ -178,7 +178,7 @@ impl Engine for MultiPaxos {
     fn still_true(&self, message: &Message) -> bool {
         match message.body {
             Body::Prepare { .. } => self.leads(message.ballot),
-            // Once a higher ballot is promised, its proposer relies on the report that it got then.
+            // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
             Body::Promise { .. } | Body::Accepted { .. } => message.ballot == self.acceptor.promised(),
             _ => true,
         }
@@ -187,7 +187,7 @@ impl Engine for MultiPaxos {
     fn takes_proposals(&self) -> bool {
         match &self.state {
             State::Proposing(leading) if leading.barrier().is_some() => self.may_propose(leading),
-            _ => true, // they go to the leader
+            _ => true, // the node forwards proposals to the leader
         }
     }
 
@@ -274,18 +274,18 @@ impl Engine for MultiPaxos {
 }
 
 impl MultiPaxos {
-    /// Whether this member knows that the slot's value is chosen. Values may be chosen out of order; only
-    /// [`EngineStatus::commit`] covers all up to a slot.
+    /// Returns true if this member knows that the value in `slot` is chosen. Slots may be chosen out of order, so the slot may be above
+    /// [`EngineStatus::commit`].
     pub fn is_chosen(&self, slot: Index) -> bool {
         slot <= self.commit || self.has_quorum_at(slot)
     }
 
-    /// The ballot at which this member last accepted a value in the slot, if it did and the slot is not compacted.
+    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the slot is empty or compacted.
     pub fn accepted_at(&self, slot: Index) -> Option<Generation> {
         self.log.ballot_at(slot)
     }
 
-    /// The highest ballot this member has promised.
+    /// Returns the highest ballot that this member has promised.
     pub fn promised(&self) -> Generation {
         self.acceptor.promised()
     }
@@ -308,12 +308,12 @@ impl MultiPaxos {
             State::Proposing(leading) if leading.heartbeat.0 <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
-            State::Proposing(_) => {} // a transfer has timed out, which the end of the step handles
+            State::Proposing(_) => {} // a leadership transfer has timed out; `drive_transfer` handles that
             _ => self.on_election_due(effects),
         }
     }
 
-    /// Promises a ballot higher than any before. If this member proposes at a lower one, it steps down.
+    /// Promises a ballot above the current promise, and becomes a follower.
     fn promise(&mut self, ballot: Generation, effects: &mut Effects<Message>) {
         self.stop_proposing(effects);
         self.state = State::Following(Following::default());
@@ -321,7 +321,7 @@ impl MultiPaxos {
         self.granted_until = self.timers.now;
     }
 
-    /// Everything up to `index` is chosen, and in the log.
+    /// Advances the commit index. All slots up to `index` must be chosen and in the log.
     fn commit_upto(&mut self, index: Index, effects: &mut Effects<Message>) {
         if index <= self.commit {
             return;
@@ -342,12 +342,12 @@ impl MultiPaxos {
         self.give_up_earlier(effects);
     }
 
-    /// Once the barrier of a ballot is committed, all slots below it are decided. Values that earlier ballots proposed
-    /// above it, and that no member reported, may still be adopted by a later leader: their outcome is unknown.
+    /// Reports the outcome of earlier ballots' proposals as unknown, once the current ballot's barrier is committed. All lower slots are
+    /// decided then. A later leader may still adopt an unreported value that an earlier ballot proposed above the barrier.
     fn give_up_earlier(&mut self, effects: &mut Effects<Message>) {
         let ballot = self.acceptor.promised();
         if ballot == self.given_up {
-            return; // nearly always
+            return; // the common case
         }
         let barrier = match &self.state {
             State::Proposing(leading) => leading.barrier(),
@@ -360,18 +360,18 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether this member proposes at this ballot.
+    /// Returns true if this member is the proposer of `ballot`.
     fn leads(&self, ballot: Generation) -> bool {
         matches!(&self.state, State::Proposing(leading) if leading.ballot == ballot)
     }
 
-    /// Whether this member is a quorum by itself.
+    /// Returns true if this member is the only member of the cluster.
     fn is_only_voter(&self) -> bool {
         self.configurations.members() == [self.node]
     }
 }
 
-/// A fingerprint of the protocol's state: without times, random numbers and working space.
+/// Hashes the protocol state for model checking, without times, random numbers and scratch space.
 impl Hash for MultiPaxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {

@@ -1,32 +1,32 @@
-//! [`MultiPaxosConfig`]: the options of this engine alone.
+//! [`MultiPaxosConfig`]: the options that are specific to Multi-Paxos.
 
 use std::time::Duration;
 
 use consensus_api::options;
 
 options! {
-    /// What can be set for Multi-Paxos beyond what all engines share.
+    /// Configuration of [`MultiPaxos`](crate::MultiPaxos), in addition to the options that all engines share.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct MultiPaxosConfig {
-        /// How many voters must promise before a leader may propose. A majority by default. Together with
-        /// [`phase_2_quorum`](Self#structfield.phase_2_quorum) it must exceed the number of voters. It must be the same on all members, and
-        /// can never change: a member with another one stops with an error. A configured size stays the same when voters are added or
-        /// removed; such a change is refused if quorums might not intersect after it.
+        /// Number of voters that must promise before a leader may propose. A majority by default. The sum with
+        /// [`phase_2_quorum`](Self#structfield.phase_2_quorum) must exceed the number of voters. The value must be the same on all members and
+        /// can never change: a member with a different value stops with an error. A configured size stays the same when voters are added or
+        /// removed, and such a change is rejected if quorums might not intersect afterwards.
         phase_1_quorum: Option<usize> = [None] in [1 ..= 65_535],
-        /// How many voters must accept before a value is chosen, or answer before a read is. A majority by default. The same on all
-        /// members, too.
+        /// Number of voters that must accept a value before it is chosen, or respond before a read is confirmed. A majority by default. The
+        /// value must be the same on all members.
         phase_2_quorum: Option<usize> = [None] in [1 ..= 65_535],
-        /// How many slots above the chosen prefix a leader works on at a time. It bounds the memory of a new leader while it adopts what
-        /// its predecessors left. A change of voters takes effect so many slots after its own, which the leader fills. It must be the same
-        /// on all members, and can never change: a member with another one stops with an error.
+        /// Maximum number of slots above the commit index in which a leader proposes. This window bounds the memory of a new leader while it
+        /// recovers the values of earlier ballots. A change of voters takes effect one window after its own slot, and the leader fills the
+        /// slots between. The value must be the same on all members and can never change: a member with a different value stops with an error.
         window_entries_max: u64 = [1024] in [1 ..= 1_000_000],
-        /// How long new voters may take to catch up. After that, the change of membership is undone. The default is as long as a large
-        /// snapshot takes. A new voter that does not answer for five times the longest election timeout ends the change sooner.
+        /// Maximum time for new voters to catch up, after which the membership change is rolled back. The default allows for a large
+        /// snapshot. A new voter that does not respond for 5 times the maximum election timeout ends the change sooner.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
-        /// Answers lease reads from a lease, without asking other members, if the clocks of any two members drift apart by at most so many
-        /// parts in a million. If it is not set, they are linearizable reads. All members must be given the same; 1000 is more than
-        /// ordinary clocks need. A clock that stops breaks this, as on a machine that is suspended or migrated while it runs; a process
-        /// that is paused does not (`docs/deployment.md`).
+        /// Maximum clock drift between any two members, in parts per million. Setting it enables leader leases, which serve lease reads
+        /// without contacting other members. If it is unset, lease reads are linearizable reads. The value must be the same on all members;
+        /// 1000 is more than ordinary clocks need. A clock that stops breaks the lease guarantee, as on a machine that is suspended or
+        /// live-migrated; a paused process does not (`docs/deployment.md`).
         lease_drift_ppm_max: Option<u32> = [None] in [0 ..= 499_999],
     }
 }

@@ -1,4 +1,4 @@
-//! [`Peer`]: what a leader knows of one other member, and what is on its way there.
+//! [`Peer`]: a leader's replication progress for one other member.
 
 use std::time::Duration;
 
@@ -11,54 +11,54 @@ use consensus_api::{
 use super::slots::Slots;
 use crate::log::Ballots as _;
 
-/// What a leader knows of one other member.
+/// A leader's replication progress for one other member.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Peer {
     pub(super) id: NodeId,
-    /// The disk whose log is described here, if it is known.
+    /// The id of the disk that this progress applies to, if known.
     pub(super) store: Option<StoreId>,
-    /// The slots above the chosen prefix in which it has accepted what this ballot proposes, durably.
+    /// The slots above the leader's commit index in which the peer has durably accepted this ballot's proposals.
     pub(super) acked: Slots,
     /// The next slot to send.
     pub(super) next: Index,
-    /// Proposals were requested for it, and it is not yet known whether they were sent.
+    /// True from the request for a range of proposals until the node reports whether it sent the range.
     pub(super) filling: bool,
-    /// What is on its way.
+    /// Flow control for the frames in flight.
     pub(super) window: Window,
-    /// Entries were on their way when the last heartbeat was sent, and nothing has been acknowledged since.
+    /// True if entries were in flight when the last heartbeat was sent, and nothing has been acknowledged since.
     stalled: bool,
-    /// It is unreachable: no entries are sent until it answers.
+    /// True while the peer is unreachable. No entries are sent until the peer responds to a heartbeat.
     paused: bool,
-    /// Everything up to here is chosen, as far as it knows.
+    /// The peer's commit index.
     pub(super) commit: Index,
-    /// Whether it lacks what was chosen before this ballot.
+    /// Progress of the peer's catch-up on entries that were chosen before this ballot.
     pub(super) past: Past,
-    /// The chosen prefix last sent.
+    /// The commit index last sent to the peer.
     pub(super) commit_sent: Index,
-    /// The newest read it has confirmed the leadership for.
+    /// The newest read confirmation round that the peer has acknowledged.
     pub(super) round: ReadRound,
-    /// Everything up to here is chosen, according to its disk.
+    /// The commit index that the peer has persisted.
     pub(super) remembered: Index,
-    /// When its last message came, or the last pulse of its host.
+    /// Arrival time of the peer's last message or of its last host heartbeat, whichever is later.
     pub(super) contact: UnhashedTime,
-    /// When its last message came.
+    /// Arrival time of the peer's last message.
     pub(super) answered: UnhashedTime,
-    /// Set if it was removed: since when, and the chosen prefix with which it knows that.
+    /// For a removed member: the time of the removal, and the commit index at which the member knows of the removal.
     pub(super) leaving: Option<(UnhashedTime, Index)>,
 }
 
-/// Whether a member has the entries that were chosen before the leader's ballot.
+/// Progress of a peer's catch-up on entries that were chosen before the leader's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Past {
     Unknown,
-    /// It has reported its chosen prefix.
+    /// The peer has reported its commit index.
     Reported,
-    /// It lacked some, which were sent.
+    /// The peer lacked entries, and the leader has sent them.
     Sent,
 }
 
 impl Peer {
-    /// A peer of a new leader, which proposes from `next` on.
+    /// Creates the progress of a peer whose replication starts at slot `next`.
     pub(super) fn new((id, store): (NodeId, Option<StoreId>), next: Index, now: Time) -> Self {
         Self {
             id,
@@ -80,39 +80,39 @@ impl Peer {
         }
     }
 
-    /// Whether it has another disk than the one described here.
+    /// Returns true if this progress belongs to a known disk other than `store`.
     pub(super) fn has_another_disk(&self, store: Option<StoreId>) -> bool {
         self.store.is_some() && self.store != store
     }
 
-    /// Whether more may be on its way.
+    /// Returns true if the peer is reachable and flow control allows another frame.
     pub(super) fn may_send(&self, limits: &FlowLimits) -> bool {
         !self.paused && !self.window.is_full(limits)
     }
 
-    /// The next entries of this ballot to send to it. Slots that it knows to be chosen are left out: it may have
-    /// compacted them, and would never acknowledge them.
+    /// Returns the next range of this ballot's entries to send. Slots up to the peer's commit index are skipped, because the peer may have
+    /// compacted them and would never acknowledge them.
     pub(super) fn due(&self, log: &TrackedLog, ballot: Generation) -> Option<(Index, Index)> {
         log.of_ballot(self.next.max(self.commit.next()).max(log.compacted().next()), ballot)
     }
 
-    /// Whether it does not know this chosen prefix, and no proposals are about to carry it.
+    /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry it.
     pub(super) fn lacks_news(&self, commit: Index) -> bool {
         self.commit_sent < commit && !self.filling
     }
 
-    /// Whether proposals up to `last` have yet to be requested for it.
+    /// Returns true if proposals up to `last` still have to be requested from the log for this peer.
     pub(super) fn lacks_proposals(&self, last: Index) -> bool {
         self.next <= last && !self.filling
     }
 
-    /// Entries were sent.
+    /// Records that the entries `first..=last` were sent.
     pub(super) fn sent(&mut self, first: Index, last: Index, bytes: usize) {
         self.window.push(first, last, bytes);
         self.next = last.next();
     }
 
-    /// It accepted these slots. Only those above the chosen prefix still count.
+    /// Records the peer's acceptance of `first..=last`. Only slots above the leader's `commit` are kept.
     pub(super) fn accepted(&mut self, mut first: Index, last: Index, commit: Index) {
         if mutated("paxos/ack-over-a-gap") {
             first = commit.next();
@@ -123,7 +123,7 @@ impl Peer {
         self.window.free_where(|frame| frame.first.max(open) >= first && frame.last <= last);
     }
 
-    /// It knows that everything up to `commit` is chosen: these slots need no acknowledgement.
+    /// Records the peer's commit index. Slots up to that index need no acknowledgement.
     pub(super) fn knows(&mut self, commit: Index) {
         if self.past == Past::Unknown {
             self.past = Past::Reported;
@@ -135,17 +135,17 @@ impl Peer {
         }
     }
 
-    /// The first slot that it does not know to be chosen, as long as entries from before this ballot were not sent.
+    /// Returns the slot after the peer's commit index, unless that index is unknown or catch-up entries were already sent.
     pub(super) fn past_from(&self) -> Option<Index> {
         (self.past == Past::Reported).then_some(self.commit.next())
     }
 
-    /// A heartbeat is sent: entries on their way should be acknowledged before the next.
+    /// Records that a heartbeat is being sent. The entries in flight should be acknowledged before the heartbeat response.
     pub(super) fn expect_answer(&mut self) {
         self.stalled = !self.window.is_empty();
     }
 
-    /// It answered a heartbeat, so messages reach it: entries that were not acknowledged since the one before are lost.
+    /// Handles a heartbeat response. The peer is reachable, so if nothing was acknowledged since the heartbeat, the entries in flight are lost.
     pub(super) fn heard(&mut self) {
         self.paused = false;
         if self.stalled {
@@ -153,7 +153,7 @@ impl Peer {
         }
     }
 
-    /// It is unreachable; entries on their way count as lost.
+    /// Pauses replication to an unreachable peer, and treats the entries in flight as lost.
     pub(super) fn lost(&mut self) {
         self.paused = true;
         self.rewind();
@@ -164,22 +164,22 @@ impl Peer {
         self.stalled = false;
     }
 
-    /// Whether it was removed, and knows that or had the time to learn of it.
+    /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn it.
     pub(super) fn is_gone(&self, now: Time, patience: Duration) -> bool {
         self.leaving.is_some_and(|(since, news)| self.commit >= news || now.since(since.0) >= patience)
     }
 
-    /// Whether it holds all that this ballot has proposed below `next`, and is reachable.
+    /// Returns true if the peer is reachable and holds all of this ballot's proposals below `next`.
     pub(super) fn has_all(&self, next: Index) -> bool {
         !self.paused && self.window.is_empty() && self.next >= next
     }
 
-    /// The last entry up to which its log is known to match this leader's.
+    /// Returns the match index: the last slot up to which the peer's log is known to match the leader's log.
     pub(super) fn matched(&self, commit: Index) -> Index {
         self.commit.max(self.acked.reach(self.commit.min(commit)))
     }
 
-    /// The same in the form that all engines report.
+    /// Converts this progress into the type that all engines report.
     pub(super) fn report(&self, commit: Index, compacted: Index) -> PeerProgress {
         PeerProgress {
             peer: self.id,

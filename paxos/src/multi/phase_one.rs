@@ -1,8 +1,8 @@
-//! [`PhaseOne`]: phase 1, and how a new leader adopts the values that earlier ballots left (Lamport 2001, section 2.2, P2c; section 3, on the gaps that a new leader fills).
+//! [`PhaseOne`]: phase 1, in which a new leader adopts the values of earlier ballots (Lamport 2001, section 2.2, P2c; section 3, on the gaps
+//! that a new leader fills).
 //!
-//! The leader requests reports part by part: each voter is asked for what it accepted from some slot on, and after its
-//! answer for the slots above. So a report of any length comes in frames of bounded size, and a lost part is requested
-//! again.
+//! A *report* lists the values that a voter has accepted. The leader requests each report in parts, and asks for the next part when the
+//! previous part arrives. So a report of any length comes in frames of bounded size, and a lost part is requested again.
 
 use std::collections::BTreeMap;
 
@@ -14,32 +14,32 @@ use super::{Body, Message, MultiPaxos, State};
 use crate::log::is_well_formed;
 use crate::quorum::Phase;
 
-/// The voters' reports on the open slots.
+/// The voters' reports of the values that they have accepted in open slots.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct PhaseOne {
-    /// One per voter, in ascending order.
+    /// The progress of each voter's report, sorted by node id.
     reports: Vec<Report>,
-    /// By slot: of the values reported so far, the one of the highest ballot. Only slots not proposed in yet.
+    /// The reported value with the highest ballot, for each slot in which this ballot has not proposed yet.
     values: BTreeMap<Index, Entry>,
-    /// Their bytes.
+    /// Total size of `values`, in bytes.
     bytes: usize,
-    /// Everything up to here is chosen, as another member reports.
+    /// The highest commit index in any promise.
     chosen: Index,
     /// The highest slot in which any member has accepted a value.
     last: Index,
 }
 
-/// How much of a voter's report has arrived.
+/// The progress of one voter's report.
 #[derive(Clone, Hash, Debug)]
 struct Report {
     voter: NodeId,
-    /// It has promised, and reported everything up to here.
+    /// The last slot that the report covers so far. `None` until the voter has promised.
     covered: Option<Index>,
-    /// The next part was requested, and has not arrived.
+    /// True while a request for the next part is in flight.
     asked: bool,
 }
 
-/// A part of a report: the slots from `from` on, up to the last entry beside it, or, if nothing was accepted, `upto`.
+/// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to `upto` if there are no entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) from: Index,
@@ -51,7 +51,7 @@ pub(super) struct Part {
 }
 
 impl PhaseOne {
-    /// No voter has promised yet. `last` is the highest slot in which this member itself has accepted a value.
+    /// Creates the state before any promise. `last` is the highest slot in which this member itself has accepted a value.
     pub(super) fn new(voters: Vec<NodeId>, last: Index) -> Self {
         let report = |voter| Report { voter, covered: None, asked: true };
         let reports = voters.into_iter().map(report).collect();
@@ -75,12 +75,12 @@ impl PhaseOne {
         self.report(voter).and_then(|report| report.covered).map_or(0, |covered| covered.0)
     }
 
-    /// That member has another disk now, which has promised nothing.
+    /// Discards the promise and report of a voter whose disk was replaced.
     pub(super) fn forget(&mut self, voter: NodeId) {
         self.reports.retain(|report| report.voter != voter);
     }
 
-    /// The voters have changed: new ones are asked, too, and former ones no longer.
+    /// Adds reports for new voters, and drops the reports of former voters.
     pub(super) fn set_voters(&mut self, voters: &[NodeId]) {
         self.reports.retain(|report| voters.contains(&report.voter));
         for voter in voters {
@@ -90,20 +90,20 @@ impl PhaseOne {
         }
     }
 
-    /// The first requests are on their way to all others; this member's own report waits for its own promise.
+    /// Marks this member's own report as not yet requested. That report has to wait until this member's promise is durable.
     pub(super) fn expect_own_report(&mut self, node: NodeId) {
         if let Some(report) = self.report_mut(node) {
             report.asked = false;
         }
     }
 
-    /// A heartbeat is due: requests without an answer may be lost, and are repeated.
+    /// Marks all requests in flight as lost, so that they are repeated. Called at every heartbeat.
     pub(super) fn ask_again(&mut self) {
         self.reports.iter_mut().for_each(|report| report.asked = false);
     }
 
-    /// Keeps a value if none of a higher ballot was reported for its slot: only the highest *accepted* ballot at *that*
-    /// slot counts (frankenpaxos' CASPaxos took the lowest; OCons PR #21 chose per log, not per slot).
+    /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest *accepted* ballot in *that* slot counts
+    /// (frankenpaxos' CASPaxos took the lowest; OCons PR #21 chose per log, not per slot).
     fn keep(&mut self, entry: &Entry) {
         let known = self.values.get(&entry.index).map(|known| known.generation);
         let mut is_higher = known.is_none_or(|known| known < entry.generation);
@@ -117,7 +117,7 @@ impl PhaseOne {
         }
     }
 
-    /// Takes the value to propose in a slot, and forgets those below.
+    /// Removes and returns the value to propose in `slot`, and discards the values of lower slots.
     fn take(&mut self, slot: Index) -> Option<Entry> {
         while let Some(first) = self.values.first_entry().filter(|first| *first.key() <= slot) {
             let entry = first.remove();
@@ -129,7 +129,7 @@ impl PhaseOne {
         None
     }
 
-    /// The values kept, for the invariants.
+    /// Returns the values kept, for the invariant checks.
     pub(super) fn values(&self) -> impl Iterator<Item = &Entry> {
         self.values.values()
     }
@@ -140,7 +140,7 @@ impl PhaseOne {
 }
 
 impl MultiPaxos {
-    /// A voter has promised this ballot, and reports a part of what it accepted.
+    /// Handles a voter's promise and the part of its report that comes with the promise.
     pub(super) fn on_promise(
         &mut self,
         from: NodeId,
@@ -152,13 +152,13 @@ impl MultiPaxos {
         let mut counts = self.leads(ballot);
         counts |= mutated("paxos/promise-of-another-ballot");
         if !counts {
-            return; // of an earlier attempt, or for another proposer
+            return; // for an earlier ballot, or for another proposer
         }
         self.contact(from);
-        let known = self.commit.max(commit); // what is chosen need not be reported
+        let known = self.commit.max(commit); // chosen slots need no report
         let State::Proposing(leading) = &mut self.state else { return };
         let (next, phase_one) = (leading.next, &mut leading.phase_one);
-        let known = known.max(next.prev()); // nor what this ballot has proposed in
+        let known = known.max(next.prev()); // neither do slots in which this ballot has proposed
         let sound = is_well_formed(entries)
             && entries.iter().all(|entry| entry.generation == part.accepted && entry.generation <= ballot)
             && entries.first().is_none_or(|first| first.index == part.from);
@@ -166,25 +166,25 @@ impl MultiPaxos {
         report.asked = false;
         let covered = report.covered.unwrap_or_default().max(known);
         let upto = entries.last().map_or(part.upto, |last| last.index);
-        // A part that does not continue the previous one does not cover the slots between.
+        // A part that does not continue the previous part leaves the slots between uncovered.
         let continues = part.from <= covered.next();
         let upto = if upto >= part.last && continues { Index(u64::MAX) } else { upto };
         report.covered = Some(if continues { covered.max(upto) } else { covered });
         phase_one.chosen = phase_one.chosen.max(commit);
         phase_one.last = phase_one.last.max(part.last);
-        // Values below the next slot, and those of this very ballot, were adopted from earlier reports.
+        // Values below the next slot, and values of this ballot, were already adopted from earlier reports.
         let open = entries.iter().filter(|entry| entry.index >= next && entry.generation < ballot);
         open.for_each(|entry| phase_one.keep(entry));
     }
 
-    /// Requests the missing parts of the reports, within the window and a budget of bytes. The budget does not apply to
-    /// the part that the next slot waits for.
+    /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The part that the next slot depends on is
+    /// exempt from the budget.
     pub(super) fn pull_reports(&mut self, effects: &mut Effects<Message>) {
         let (commit, window) = (self.commit, self.window);
         let Self { state: State::Proposing(leading), acceptor, .. } = self else { return };
         let (ballot, after, next) = (leading.ballot, leading.after, leading.next);
         if next <= leading.free_upto {
-            return; // the next slot is free already
+            return; // phase 1 has already covered the next slot
         }
         let phase_one = &mut leading.phase_one;
         if acceptor.unsynced().is_some() {
@@ -217,7 +217,7 @@ impl MultiPaxos {
         }
     }
 
-    /// This member's own promise is durable. Its own report is read from the log like those of the others.
+    /// Reads this member's own report from the log, like the report of any other voter. This member's promise must be durable.
     fn report_to_self(&mut self, ballot: Generation, from: Index) {
         let part = self.report(from);
         if part.accepted == Generation::ZERO {
@@ -227,7 +227,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Called after every step of a proposer, so that the advancing window never frees a slot that was not checked.
+    /// Proposes recovered values, no-ops and queued entries. Called after every step of a proposer, so that the advancing window never
+    /// frees a slot that phase 1 has not covered.
     #[inline]
     pub(super) fn propose_what_is_left(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
@@ -237,21 +238,20 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether nothing is chosen in the next slot, and nothing was left there.
+    /// Returns true if the next slot is not chosen and holds no value of an earlier ballot.
     fn is_next_slot_free(&self, leading: &Leadership) -> bool {
         leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto
     }
 
-    /// Proposes again, in order, what earlier ballots left in the open slots, as far as a quorum's reports and the
-    /// window reach.
+    /// Proposes the values of earlier ballots again, in slot order, as far as a quorum's reports and the window reach.
     ///
     /// 1. A chosen value is not proposed again, but learnt.
-    /// 2. Of the values reported for a slot, the one of the highest ballot is proposed.
-    /// 3. A slot below the highest one reported, for which a quorum reports nothing, gets a no-op.
-    /// 4. The first slot above all of these gets the barrier, also a no-op; after it this leader's own proposals begin.
+    /// 2. Among the values reported for a slot, the value with the highest ballot is proposed.
+    /// 3. A slot below the highest reported slot gets a no-op if a quorum reports nothing for it.
+    /// 4. The first slot above all reported slots gets the barrier, also a no-op. This leader's own proposals follow the barrier.
     ///
-    /// Slots of new voters are checked again, by their reports. While a change of voters waits to take effect, no-ops
-    /// fill the slots up to the first one of the new voters.
+    /// Slots of new voters are checked again, against the reports of those voters. While a change of voters waits to take effect, no-ops
+    /// fill the slots up to the first slot of the new voters.
     #[cold]
     fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {

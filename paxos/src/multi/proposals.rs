@@ -1,4 +1,4 @@
-//! Clients' proposals: they get their slots in the order in which they come, as far as the window reaches.
+//! Client proposals, which get their slots in arrival order as far as the window allows.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Effects, Entry, EntryKind, Index, Outcome, Refusal};
@@ -7,7 +7,7 @@ use super::proposer::Leadership;
 use super::{Message, MultiPaxos, State};
 
 impl MultiPaxos {
-    /// Takes an entry, to be proposed in the next free slot.
+    /// Accepts a client entry for the next free slot, or rejects it if this member is not a serving leader.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let (proposal, ballot) = (entry.proposal, self.acceptor.promised());
         let outcome = match &mut self.state {
@@ -20,14 +20,13 @@ impl MultiPaxos {
                     Outcome::Accepted(ballot)
                 }
             }
-            _ => Outcome::Refused(Refusal::NotLeader), // during a leadership transfer nothing more is taken
+            _ => Outcome::Refused(Refusal::NotLeader), // also during a leadership transfer
         };
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Proposes queued entries in their order, as far as there are free slots in the window. Entries that
-    /// have to wait, for the window or for a membership, are not refused: later ones of the same member would
-    /// overtake them.
+    /// Proposes queued entries in order while the window has free slots. Entries that have to wait for the window or for a membership are
+    /// queued instead of rejected, because later entries of the same member could overtake a rejected entry.
     pub(super) fn propose_queued(&mut self, effects: &mut Effects<Message>) {
         while let State::Proposing(leading) = &self.state
             && leading.membership.is_none()
@@ -40,8 +39,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether a new value may be proposed in the next slot. The slot must be free, and within the window:
-    /// the voters of slots further up are not known yet. During a leadership transfer no value is proposed.
+    /// Returns true if a new value could be proposed at once. The next slot must be free and within the window, because the voters of higher
+    /// slots are not known yet. Nothing is proposed during a leadership transfer.
     pub(super) fn may_propose(&self, leading: &Leadership) -> bool {
         let is_next = leading.queue.is_empty() && leading.membership.is_none();
         is_next

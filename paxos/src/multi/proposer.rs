@@ -1,4 +1,4 @@
-//! [`Leadership`]: a proposer with a ballot. It proposes values, sends them to the members, and counts acceptances (Lamport 2001, section 3).
+//! [`Leadership`]: the state of a proposer, which proposes values, replicates them and counts acceptances (Lamport 2001, section 3).
 
 use std::collections::VecDeque;
 
@@ -17,36 +17,36 @@ use crate::log::Ballots as _;
 use crate::quorum::Phase;
 use crate::quorum_config::QuorumConfig;
 
-/// What a proposer keeps for as long as it holds its ballot.
+/// The state of a proposer for the lifetime of one ballot.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Leadership {
     pub(super) ballot: Generation,
-    /// The other members, by number.
+    /// The other members, sorted by node id.
     pub(super) peers: Vec<Peer>,
-    /// The next slot to propose in. Never one that phase 1 has not covered.
+    /// The next slot to propose in. Nothing is proposed there before phase 1 has covered the slot.
     pub(super) next: Index,
     /// The voters' reports on the open slots.
     pub(super) phase_one: PhaseOne,
-    /// The no-op in the first slot without an earlier value, once it is proposed: from then on proposals are taken.
+    /// The slot of the barrier: the no-op that follows all recovered values. Client proposals are accepted once this is set.
     barrier: Option<Index>,
-    /// Up to here a quorum of the voters has reported no value: these slots are free for new ones.
+    /// The last slot that is free for new values, because a quorum of its voters has reported no value.
     pub(super) free_upto: Index,
-    /// The slots above the chosen prefix that this member's own disk holds at this ballot.
+    /// The slots above the commit index that this member has durably accepted at this ballot.
     pub(super) own: Slots,
-    /// Slots that are being written to this member's disk, oldest first: its own vote counts once it is durable.
+    /// This member's pending writes as (write, first slot, last slot), oldest first. Each write counts as a vote once it is durable.
     writing: VecDeque<(WriteSeq, Index, Index)>,
     pub(super) reads: ReadQueue,
-    /// The slots in which this ballot proposes no-ops, as far as the log goes back.
+    /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
-    /// When the next heartbeat is due.
+    /// Time of the next heartbeat.
     pub(super) heartbeat: UnhashedTime,
-    /// When it last waited for no chosen slot in vain: see [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
+    /// The last time at which no chosen slot was missing. See [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
     complete_at: UnhashedTime,
-    /// The ballot whose leader transferred leadership to this one; zero if none did.
+    /// The ballot whose leader transferred leadership to this proposer, or zero.
     pub(super) after: Generation,
-    /// A membership to be proposed in the next slot, once all below are chosen. Until then nothing else is proposed.
+    /// A membership to propose in the next slot once all lower slots are chosen. Nothing else is proposed until then.
     pub(super) membership: Option<Box<(ProposalId, Membership)>>,
-    /// Entries that wait for a slot. Bounded by what the members may have under way.
+    /// Entries that wait for a slot. Bounded by the members' limits on proposals in flight.
     pub(super) queue: VecDeque<Entry>,
 }
 
@@ -82,12 +82,12 @@ impl Leadership {
         }
     }
 
-    /// The barrier, once proposals are taken.
+    /// Returns the slot of the barrier no-op, or `None` while this leader accepts no client proposals.
     pub(super) const fn barrier(&self) -> Option<Index> {
         self.barrier
     }
 
-    /// Slots from `slot` up to `upto` are free. Returns `true` the first time, when the barrier has to be proposed before them.
+    /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller must propose the barrier in `slot`.
     pub(super) fn frees(&mut self, slot: Index, upto: Index) -> bool {
         self.free_upto = upto;
         let is_first = self.barrier.is_none();
@@ -99,7 +99,7 @@ impl Leadership {
         self.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// The newest read for which `member` has confirmed the leadership of this one, `node`.
+    /// Returns the newest read confirmation round that `member` has acknowledged. `node` is this leader's id.
     pub(super) fn round_of(&self, node: NodeId, member: NodeId) -> u64 {
         if member == node {
             return self.reads.newest().0;
@@ -107,24 +107,24 @@ impl Leadership {
         self.peer(member).map_or(0, |peer| peer.round.0)
     }
 
-    /// The slots this member has accepted at this ballot, durably, above the chosen prefix.
+    /// Returns the slots above the commit index that `member` has durably accepted at this ballot. `node` is this leader's id.
     pub(super) fn votes(&self, node: NodeId, member: NodeId) -> Option<&Slots> {
         if member == node { Some(&self.own) } else { self.peer(member).map(|peer| &peer.acked) }
     }
 
-    /// How many members have accepted any slot above the chosen prefix.
+    /// Returns the number of members that have accepted any slot above the commit index.
     fn members_with_votes(&self) -> usize {
         usize::from(!self.own.is_empty()) + self.peers.iter().filter(|peer| !peer.acked.is_empty()).count()
     }
 
-    /// Everything up to `index` is chosen: votes for it need not be kept. The log begins after `compacted`.
+    /// Discards the votes up to the new commit index `index`, and the no-op ranges up to `compacted`.
     pub(super) fn committed(&mut self, index: Index, compacted: Index) {
         self.noops.drop_upto(compacted);
         self.own.drop_upto(index);
         self.peers.iter_mut().for_each(|peer| peer.acked.drop_upto(index));
     }
 
-    /// Whether slots were chosen in which this leader has not proposed yet: then another leader has replaced it.
+    /// Returns true if `commit` covers a slot in which this leader has not proposed, which proves that another leader has replaced it.
     pub(super) fn is_overtaken(&self, commit: Index) -> bool {
         self.barrier().is_some() && commit >= self.next
     }
@@ -133,7 +133,7 @@ impl Leadership {
         LeaderInfo { commit, barrier: self.barrier().unwrap_or_default(), round: self.reads.newest(), sizes }
     }
 
-    /// Slots that are being written to this member's disk, for the invariants.
+    /// Returns this member's pending writes, for the invariant checks.
     pub(super) fn writing(&self) -> impl Iterator<Item = (WriteSeq, Index, Index)> + '_ {
         self.writing.iter().copied()
     }
@@ -145,8 +145,7 @@ impl MultiPaxos {
         leading.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// Proposes a value in the next slot, under this ballot. This member is the first to accept it: it writes the value to its own disk
-    /// while it sends it to the others.
+    /// Proposes a value in the next slot at this ballot. This member accepts the value first, and writes it in parallel with replication.
     pub(super) fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &mut self.state else { return };
         let slot = leading.next;
@@ -166,7 +165,7 @@ impl MultiPaxos {
         }
     }
 
-    /// This member's own votes count once they are durable.
+    /// Counts this member's own votes for the writes up to `durable`.
     pub(super) fn on_own_votes_durable(&mut self, durable: WriteSeq) {
         let commit = self.commit;
         let State::Proposing(leading) = &mut self.state else { return };
@@ -178,15 +177,15 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether a quorum has accepted what this ballot proposes in the slot.
+    /// Returns true if a quorum has accepted this ballot's proposal in `slot`.
     pub(super) fn has_quorum_at(&self, slot: Index) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
         let accepted = |voter| leading.votes(self.node, voter).is_some_and(|votes| votes.contains(slot));
         self.quorums.holds(Phase::Two, self.configurations.at(slot), accepted)
     }
 
-    /// A value is chosen once a quorum has accepted it, all at this ballot. Slots are chosen in any order, but only the chosen prefix is
-    /// announced. Returns whether it has grown, but not to the end: the next slots may have a quorum of other voters.
+    /// Advances the commit index over the consecutive slots that a quorum has accepted at this ballot. Returns true if the index advanced
+    /// but not to the end of the log. The caller then calls again, because the next slots may have a quorum of different voters.
     pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
         let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else {
@@ -194,7 +193,7 @@ impl MultiPaxos {
         };
         let members = configurations.at(commit.next());
         if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
-            return false; // after most steps, and cheaper to find out than how far a quorum has come
+            return false; // the common case, and cheaper than computing the quorum's match index
         }
         let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
         let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
@@ -204,7 +203,7 @@ impl MultiPaxos {
         chosen < self.log.last()
     }
 
-    /// Takes note of an answer to this proposer.
+    /// Records the contact time, read confirmation round and commit index from a peer's response.
     #[inline]
     pub(super) fn hear_peer(&mut self, from: NodeId, ballot: Generation, round: ReadRound, commit: Index) {
         let State::Proposing(leading) = &mut self.state else { return };
@@ -218,7 +217,7 @@ impl MultiPaxos {
         }
     }
 
-    /// A message came from a member that follows this proposer.
+    /// Records that a message has arrived from a peer that follows this proposer.
     pub(super) fn contact(&mut self, from: NodeId) {
         let now = self.timers.now;
         if let Some(peer) = self.peer_mut(from) {
@@ -226,8 +225,8 @@ impl MultiPaxos {
         }
     }
 
-    /// A member has durably accepted what this ballot proposes in these slots. Each slot counts by itself: slots between two
-    /// acknowledgements are not acknowledged (oxia #1239).
+    /// Records that a member has durably accepted this ballot's proposals in `first..=last`. Each slot counts individually: a gap between
+    /// two acknowledgements is not acknowledged (oxia #1239).
     pub(super) fn on_accepted(&mut self, from: NodeId, ballot: Generation, first: Index, last: Index) {
         let commit = self.commit;
         let mut counts = self.leads(ballot);
@@ -246,7 +245,7 @@ impl MultiPaxos {
         }
     }
 
-    /// A member has answered a heartbeat: entries that were sent before it have arrived by now, or are lost.
+    /// Handles a heartbeat response. Entries that were sent before the heartbeat have arrived by now, or are lost.
     pub(super) fn on_heard(&mut self, from: NodeId, ballot: Generation, remembered: Index) {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)
@@ -262,7 +261,7 @@ impl MultiPaxos {
         }
     }
 
-    /// This peer is reachable again: it is sent to before the next heartbeat.
+    /// Handles a new connection to a peer. A leader sends a heartbeat at once, and a member without a leader may campaign early.
     pub(super) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.hasten_by_place();
         let State::Proposing(leading) = &self.state else { return };
@@ -272,8 +271,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Time for a heartbeat, and to check whether this proposer may continue: a quorum must have answered within an election timeout
-    /// (omnipaxos 0.2.4), and its own disk must not hang.
+    /// Sends heartbeats, or steps down if no quorum has responded within an election timeout (omnipaxos 0.2.4), if the disk hangs, or if a
+    /// chosen slot stays missing.
     pub(super) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if !self.has_quorum_contact() || is_disk_hung {
@@ -282,7 +281,7 @@ impl MultiPaxos {
         if self.is_stuck_on_chosen_slot() {
             self.step_down(effects);
             if self.learner.knows_of(self.commit.next()) {
-                // A member that has the slot is to begin the next ballot.
+                // Delay the next election, so that a member that has the slot starts the next ballot.
                 self.timers.election = self.timers.election + self.timers.timing.election_timeout_max;
             }
             return;
@@ -295,20 +294,20 @@ impl MultiPaxos {
             leading.peers.iter_mut().for_each(Peer::expect_answer);
             leading.phase_one.ask_again();
             let (now, patience) = (self.timers.now, self.timers.timing.election_timeout_max);
-            // Members that a change removes learn of its end, too.
+            // Keep removed members until the change is complete, so that they learn of its end.
             leading.peers.retain(|peer| is_changing || !peer.is_gone(now, patience));
         }
         self.catch_up(effects);
         self.send_heartbeats(effects);
     }
 
-    /// Whether a slot that a member reported as chosen has been missing for an election timeout. Nothing is applied without it, while the
-    /// heartbeats of this proposer keep the others from electing another. There are two causes:
+    /// Returns true if a slot that a member reported as chosen has been missing for an election timeout. Nothing can be applied without the
+    /// slot, while this proposer's heartbeats keep the other members from electing a new leader. There are 2 causes:
     ///
-    /// * No member knows any more that it is chosen: that is kept in memory, and lost in crashes. The values are still in the logs, and a
-    ///   new ballot adopts them. This one cannot, even if it has proposed there itself: the member that reported the slot will not be
-    ///   sent it.
-    /// * It does not arrive: the disk of this member is full, or it needs a large snapshot. The member goes on learning as a follower.
+    /// * No member knows any more that the slot is chosen, because the commit index is kept in memory and lost in crashes. The values are
+    ///   still in the logs, and a new ballot adopts them. The current ballot cannot, even if it has proposed in the slot: the leader does not
+    ///   send the slot to the member that reported it as chosen.
+    /// * The slot does not arrive, because this member's disk is full or it needs a large snapshot. The member catches up as a follower.
     fn is_stuck_on_chosen_slot(&mut self) -> bool {
         let slot = self.commit.next();
         let is_coming = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
@@ -321,7 +320,7 @@ impl MultiPaxos {
         self.timers.is_long_ago(leading.complete_at.0)
     }
 
-    /// Whether a quorum has promised: before that, nothing is announced.
+    /// Returns true once a phase 1 quorum has promised. No heartbeat, commit index or proposal is sent before that.
     pub(super) fn has_promises(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
         leading.barrier().is_some() || self.has_quorum_of_promises(&leading.phase_one)
@@ -345,7 +344,7 @@ impl MultiPaxos {
         leading.reads.was_asked(leading.reads.newest());
         let info = leading.info(self.commit, self.acceptor.sizes());
         for peer in &mut leading.peers {
-            // A peer that hears of chosen slots whose proposals are yet to leave takes them for lost, and asks for them.
+            // Do not announce slots whose proposals have not been sent yet. The peer would treat them as lost, and request them.
             let commit = if peer.filling { info.commit.min(peer.next.prev()) } else { info.commit };
             peer.commit_sent = commit;
             let body = Body::Heartbeat(LeaderInfo { commit, ..info });
@@ -353,7 +352,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether a quorum answered within the shortest election timeout; during phase 1, quorums of both phases.
+    /// Returns true if a phase 2 quorum responded within the minimum election timeout. Until the barrier, a phase 1 quorum is needed too.
     pub(super) fn has_quorum_contact(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
         let is_near = |member| {

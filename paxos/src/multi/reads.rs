@@ -1,13 +1,12 @@
-//! Linearizable reads without writing: the leader takes the current chosen prefix, makes sure that no other leader had
-//! replaced it by then, and answers with an index to apply up to.
+//! Linearizable reads by read index. The leader records its commit index, confirms that no other leader had replaced it at that time, and
+//! responds with the index that the reader must apply first.
 //!
-//! A write answered before the read began is in the leader's chosen prefix, unless it was chosen at a higher ballot.
-//! That ballot had promises of a phase-1 quorum before; and a phase-2 quorum that answers *after* the read began has a
-//! member in common with it, which would have refused. Values of lower ballots are below the barrier, which reads wait
-//! for.
+//! A write that completed before the read began is covered by the leader's commit index, unless the write was chosen at a higher ballot.
+//! A phase 1 quorum would have promised that ballot earlier. A phase 2 quorum that responds *after* the read began shares a member with that
+//! quorum, and that member would have rejected this leader. Values of lower ballots are below the barrier no-op, which reads wait for.
 //!
-//! With a lease no messages are needed. With each answer a member grants the leader a time in which it gives no promise
-//! to others. So, until the grants of a phase-2 quorum have expired, no phase-1 quorum can promise a higher ballot.
+//! A lease read needs no messages. With each response, a member grants the leader a period in which the member promises nothing to other
+//! proposers. No phase 1 quorum can promise a higher ballot until the grants of a phase 2 quorum have expired.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
@@ -16,7 +15,7 @@ use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
 impl MultiPaxos {
-    /// A linearizable read.
+    /// Queues a linearizable read, or rejects it if this member is not a serving leader.
     pub(super) fn on_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         if let State::Proposing(leading) = &mut self.state
             && let Some(mut barrier) = leading.barrier()
@@ -30,7 +29,7 @@ impl MultiPaxos {
         }
     }
 
-    /// A read that a lease may answer.
+    /// Serves a read from the lease, or as a linearizable read if there is no valid lease.
     pub(super) fn on_lease_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         if self.has_lease() {
             effects.reads.push((id, Ok(self.commit)));
@@ -39,9 +38,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether this leader holds a lease: a phase-2 quorum has answered a late round of heartbeats, and its grants are still
-    /// valid. Once this leader has sent a [`TakeOver`](Body::TakeOver) there is no lease at this ballot: that message may
-    /// arrive at any time.
+    /// Returns true if a phase 2 quorum has acknowledged a recent heartbeat round, and its grants are still valid. A leader that has started
+    /// a transfer has no lease for the rest of its ballot, because its [`TakeOver`](super::Body::TakeOver) may arrive at any time.
     fn has_lease(&mut self) -> bool {
         let (node, commit, quorums, now) = (self.node, self.commit, self.quorums, self.timers.now);
         let mut handed_over = self.handover.began().is_some();
@@ -60,13 +58,13 @@ impl MultiPaxos {
         leading.reads.proves_lease(ReadRound(confirmed), now, *lease)
     }
 
-    /// Grants the leader a lease: this member gives no promise to others for a while. The time begins with the leader's
-    /// message, which is later than the leader's own count.
+    /// Grants the leader a lease: this member promises nothing to other proposers for the minimum election timeout. The grant starts when
+    /// the leader's message arrives, which is later than the start that the leader assumes.
     pub(super) fn grant_lease(&mut self) {
         self.granted_until = self.timers.now + self.timers.timing.election_timeout_min;
     }
 
-    /// Whether this member has granted a lease that may still be valid, in this incarnation or in an earlier one.
+    /// Returns true if a lease that this member granted, in this or an earlier incarnation, may still be valid.
     pub(super) fn is_lease_granted(&self) -> bool {
         if mutated("paxos/lease-not-granted") {
             return false;
@@ -74,10 +72,9 @@ impl MultiPaxos {
         self.timers.now < self.granted_until.max(self.timers.votes_from)
     }
 
-    /// Whether the leases that this member granted allow it to promise `proposer` a ballot. No lease may be valid,
-    /// except one granted to that very member, or at the ballot whose leader has transferred leadership, and so given
-    /// up its lease. A lease granted in an earlier incarnation may belong to any member, even to a ballot that this
-    /// member lost in the crash.
+    /// Returns true if the granted leases allow a promise to `proposer`. A valid lease allows it only if the lease was granted to `proposer`
+    /// itself, or at the ballot `after`, whose leader gave up the lease by transferring leadership. A lease from an earlier incarnation allows
+    /// nothing: it may belong to any member, even at a ballot that this member lost in the crash.
     pub(super) fn may_promise(&self, proposer: NodeId, after: Generation) -> bool {
         let promised = self.acceptor.promised();
         let mut handed = after == promised;
@@ -86,14 +83,13 @@ impl MultiPaxos {
         !self.is_lease_granted() || self.timers.now >= self.timers.votes_from && is_free
     }
 
-    /// Whether this member may promise `ballot` because of a chosen entry or a message of its leader. That leader has a
-    /// quorum of promises, but perhaps from other members than those that granted a lease together with this one: then
-    /// the lease has to expire first.
+    /// Returns true if a chosen entry or a leader's message may make this member promise `ballot`. That leader has a quorum of promises, but
+    /// the quorum may not include any grantor of the current lease. The lease then has to expire first.
     pub(super) fn may_follow(&self, ballot: Generation) -> bool {
         ballot <= self.acceptor.promised() || self.may_promise(ballot.node, Generation::ZERO)
     }
 
-    /// Answers the reads for which a quorum has confirmed the leadership.
+    /// Completes the reads for which a quorum has confirmed the leadership.
     pub(super) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
         let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else { return };

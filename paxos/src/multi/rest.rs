@@ -1,6 +1,6 @@
-//! Rest: while a group has nothing to do, the pulses of its hosts stand in for heartbeats.
+//! Quiescence: while a group is idle, host heartbeats replace the group's own heartbeats.
 //!
-//! They only renew contact, which delays elections and check-quorum. Leases are still granted and proven by heartbeats alone.
+//! Host heartbeats only renew contact, which delays elections and check-quorum. Only the group's heartbeats grant and confirm leases.
 
 use consensus_api::{NodeId, Time, UnhashedTime};
 
@@ -8,7 +8,7 @@ use super::peer::Peer;
 use super::{Body, Message, MultiPaxos, State};
 
 impl MultiPaxos {
-    /// Whether heartbeats would carry nothing, and change nothing but contact.
+    /// Returns true if this member may quiesce: a heartbeat would carry no new information, and only renew contact.
     pub(super) fn is_idle(&self) -> bool {
         let is_settled = self.configurations.takes_effect_at().is_none() && !self.supplies.are_wanted();
         match &self.state {
@@ -16,7 +16,7 @@ impl MultiPaxos {
                 is_settled && following.serving() && following.announced <= self.commit
             }
             State::Proposing(leading) => {
-                // A member that does not answer keeps no group awake.
+                // An unresponsive member does not prevent quiescence.
                 let needs_nothing = |peer: &Peer| {
                     peer.leaving.is_none()
                         && (peer.commit >= self.commit || self.timers.is_long_ago(peer.contact.0))
@@ -51,7 +51,7 @@ impl MultiPaxos {
                 self.timers.hear_pulse(at, (self.node, member), self.configurations.in_force());
             }
             State::Proposing(leading) => {
-                // A member that lags may have no replica on its host. It would keep the group awake for ever.
+                // A lagging member may have no replica on its host. Renewing its contact would prevent quiescence for ever.
                 if let Some(peer) =
                     leading.peers.iter_mut().find(|peer| peer.id == member && peer.commit >= self.commit)
                 {

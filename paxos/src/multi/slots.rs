@@ -1,11 +1,11 @@
-//! [`Slots`]: a set of slots, kept as ranges. Acknowledgements are such sets: of slots, never of prefixes.
+//! [`Slots`]: a set of slots, stored as ranges. Unlike Raft's match index, a Paxos acknowledgement covers a set of slots, not a prefix.
 
 use consensus_api::Index;
 
 /// A set of slots.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Slots {
-    /// First and last of each range; ascending, and never touching.
+    /// First and last slot of each range. The ranges are sorted, and neither overlap nor touch.
     ranges: Vec<(Index, Index)>,
 }
 
@@ -21,7 +21,7 @@ impl Slots {
         }
     }
 
-    /// Replaces the ranges that `first ..= last` touches by one that covers them all.
+    /// Adds `first..=last`, and merges it with all ranges that it overlaps or touches.
     #[cold]
     fn join(&mut self, first: Index, last: Index) {
         let from = self.ranges.partition_point(|(_, end)| end.next() < first);
@@ -32,7 +32,7 @@ impl Slots {
         self.ranges.splice(from..upto, [joined]);
     }
 
-    /// The last of the slots that follow `after` without a gap; `after` itself if the next one is not there.
+    /// Returns the last of the consecutive slots that follow `after`, or `after` if the set lacks the next slot.
     pub(super) fn reach(&self, after: Index) -> Index {
         let range = match &self.ranges[..] {
             [] => return after,
@@ -50,8 +50,8 @@ impl Slots {
         slot > Index::ZERO && self.reach(slot.prev()) >= slot
     }
 
-    /// Where to cut `first ..= last`, so that the first part is entirely inside a range of at least `least`
-    /// slots, or entirely outside of all such ranges. Also returns whether it is inside.
+    /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of at least `least` slots, or entirely
+    /// outside all such ranges. The flag is true if the prefix lies inside.
     pub(super) fn cut(&self, (first, last): (Index, Index), least: u64) -> (Index, bool) {
         if self.ranges.last().is_none_or(|(_, end)| *end < first) {
             return (last, false);
@@ -64,7 +64,7 @@ impl Slots {
         }
     }
 
-    /// Forgets everything up to `upto`.
+    /// Removes all slots up to and including `upto`.
     pub(super) fn drop_upto(&mut self, upto: Index) {
         if self.ranges.first().is_none_or(|(first, _)| *first > upto) {
             return;
@@ -75,7 +75,7 @@ impl Slots {
         }
     }
 
-    /// First and last of each range, ascending.
+    /// Returns the first and last slot of each range, in ascending order.
     pub(super) fn ranges(&self) -> &[(Index, Index)] {
         &self.ranges
     }

@@ -1,4 +1,4 @@
-//! Snapshots: how the log changes with one from another member. The node transfers them.
+//! Installation of a snapshot from another member. The node does the transfer.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Effects, SnapshotMark};
@@ -6,13 +6,13 @@ use consensus_api::{Effects, SnapshotMark};
 use super::{Message, MultiPaxos};
 
 impl MultiPaxos {
-    /// Another member's snapshot is here, durable. It replaces the log up to its index, and nothing else: values that
-    /// were accepted above stay. (Raft would truncate them. Here they may be chosen.)
+    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to its index. Values accepted above that index
+    /// stay, because they may be chosen; Raft would truncate them.
     ///
-    /// As with chosen entries, the ballot at which they were chosen is promised: otherwise a proposer of a lower one
-    /// would continue to lead, and announce as its own what others chose. But not while a lease is valid that this
-    /// member has granted, because the new voters may have chosen the entries without the grantors: then the state is
-    /// installed, and the promise waits until a proposer asks for it. (A member that proposes has granted no lease.)
+    /// As for chosen entries, the snapshot's ballot is promised. Otherwise a proposer with a lower ballot would keep leading, and announce
+    /// slots that others chose as its own. The exception is a valid lease that this member has granted, because new voters may have chosen
+    /// the entries without the grantors. The state is then installed, and the promise waits until a proposer requests it. A proposer has
+    /// granted no lease.
     pub(super) fn on_snapshot_received(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
         if mark.index <= self.commit {
             return;

@@ -1,4 +1,4 @@
-//! How an engine starts from what its storage holds.
+//! Recovery of the engine from storage, and reloading of the membership from the log.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -15,16 +15,16 @@ use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{acceptor_of, chosen_in, refuse};
 
-/// An engine in the state that its storage holds: a follower without a leader, with its old promise.
+/// Restores the engine as a follower without a leader, with its old promise.
 ///
-/// The chosen prefix starts from what is certain: the snapshot, and the watermark, which is only ever written for slots
-/// that are written, too. The rest is learnt from other members, or decided by the next leader.
+/// The commit index starts from the snapshot and the watermark, which only ever covers slots that were written too. Higher slots are learnt
+/// from other members, or decided by the next leader.
 pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<MultiPaxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
-    // The first release accepted any window, and a cluster keeps the one that it was bootstrapped with.
+    // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
     let has_begun = outline.hard_state.is_some();
     let checked = if has_begun { Options::default().window_entries_max } else { window };
     options.clone().window_entries_max(checked).check()?;
@@ -80,7 +80,7 @@ fn configurations_of(
 }
 
 impl MultiPaxos {
-    /// Updates the members in use, after a membership was chosen or came with a snapshot.
+    /// Reloads the membership after a membership entry was committed or a snapshot was installed.
     pub(super) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
         let found = configurations_of(self.node, &self.log, self.commit, &self.initial_members);
         let sound = found.and_then(|configurations| {

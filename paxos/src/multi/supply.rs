@@ -1,5 +1,5 @@
-//! Entries that other members wait for: phase 1 reports, and chosen entries. A leader's proposals have windows of their
-//! own.
+//! Sending of entries that other members have requested: phase 1 reports and chosen entries. A leader's proposals have separate flow
+//! control, in [`super::accepts`].
 
 use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 
@@ -7,7 +7,7 @@ use super::{Body, Message, MultiPaxos};
 use crate::chosen::{Purpose, Supply};
 
 impl MultiPaxos {
-    /// Requested entries were sent.
+    /// Records that the node has sent a requested range.
     pub(super) fn on_sent(&mut self, sent: &Sent) {
         if self.supplies.sent(sent.to) == Some(Purpose::Proposed)
             && let Some(peer) = self.peer_mut(sent.to)
@@ -17,7 +17,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Requested entries were not sent: the end of this step requests them again, if they are still needed.
+    /// Records that the node did not send a requested range. The end of this step requests the range again if it is still needed.
     pub(super) fn on_loaded(&mut self, to: NodeId) {
         self.supplies.of(to).filling = None;
         if let Some(peer) = self.peer_mut(to) {
@@ -25,7 +25,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Requests the ranges that other members wait for.
+    /// Asks the node to send the ranges that other members are waiting for.
     #[inline]
     pub(super) fn supply_what_is_wanted(&mut self, effects: &mut Effects<Message>) {
         if self.supplies.are_wanted() {
@@ -54,7 +54,7 @@ impl MultiPaxos {
         let part = self.report(from);
         let nothing_left = part.accepted == Generation::ZERO;
         if ballot != self.acceptor.promised() || self.acceptor.unsynced().is_some() || nothing_left {
-            supply.accepted = None; // the proposer asks again, if it still needs it
+            supply.accepted = None; // the proposer asks again if it still needs this part
             return None;
         }
         let bytes_max = self.limits.frame_bytes_max;

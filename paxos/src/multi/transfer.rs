@@ -1,10 +1,9 @@
-//! Leadership transfer, as in Raft (Ongaro's thesis, section 3.10), with less to wait for: phase 1 brings the target
-//! the entries that it lacks.
+//! Leadership transfer, as in Raft (Ongaro's thesis, section 3.10). The wait is shorter, because the target recovers missing entries in
+//! phase 1.
 //!
-//! The leader takes no more proposals, waits until its target has the entries on their way to it, and asks it to begin
-//! a ballot at once. The target does not ask first whether the others have an active leader. It names the former
-//! leader's ballot, so that leases granted there do not delay it. If it does not lead within the shortest election
-//! timeout, the leader continues as before.
+//! The leader stops accepting proposals, waits until the target has acknowledged the entries in flight, and asks the target to start a ballot
+//! at once. The target skips the pre-vote. Its phase 1 request names the former leader's ballot, so that leases granted at that ballot do
+//! not delay it. If the target does not lead within the minimum election timeout, the leader resumes.
 
 use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest};
 
@@ -13,7 +12,7 @@ use super::{Body, Message, MultiPaxos, State};
 const RECOVERING: &str = "this member was elected only a moment ago; ask again in a moment";
 
 impl MultiPaxos {
-    /// An operator, or the node itself, requests a leadership transfer.
+    /// Handles a request for a leadership transfer, from an operator or from the node itself.
     pub(super) fn on_transfer_leadership(
         &mut self,
         proposal: ProposalId,
@@ -38,7 +37,7 @@ impl MultiPaxos {
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 
-    /// The best successor of this leader: of the voters that answered lately, the one with the most entries.
+    /// Returns the best transfer target: the voter with the highest match index among those that responded recently.
     pub(super) fn transfer_target(&self) -> Option<NodeId> {
         let State::Proposing(leading) = &self.state else { return None };
         let near = leading.peers.iter().filter(|peer| !self.timers.is_long_ago(peer.contact.0));
@@ -46,7 +45,7 @@ impl MultiPaxos {
         voters.max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0)).map(|peer| peer.id)
     }
 
-    /// Called at the end of every step: asks the target once it has what was sent to it, or ends the transfer.
+    /// Sends `TakeOver` once the target has caught up, or ends a failed transfer. Called at the end of a proposer's step.
     pub(super) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self { handover, configurations, state: State::Proposing(leading), .. } = self else { return };
         if handover.has_failed(self.timers.now, |target| configurations.newest().is_voter(target), effects) {
@@ -61,8 +60,7 @@ impl MultiPaxos {
         }
     }
 
-    /// The leader transfers leadership to this member. Only the leader that it follows can: a late request of an
-    /// earlier ballot has no effect.
+    /// Starts a ballot at the request of the current leader. A late request from an earlier ballot is ignored.
     pub(super) fn on_take_over(&mut self, from: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
         let obeys = matches!(&self.state, State::Following(following) if following.heard);
         let is_theirs = ballot.node == from && ballot == self.acceptor.promised();
@@ -72,7 +70,7 @@ impl MultiPaxos {
         }
     }
 
-    /// Another member takes proposals, so it leads: answers the request for a leadership transfer.
+    /// Completes a pending transfer request once a serving leader is known.
     pub(super) fn answer_transfer(&mut self, effects: &mut Effects<Message>) {
         let leader = match &self.state {
             State::Following(following) if following.serving() => self.acceptor.promised().node,

@@ -1,4 +1,4 @@
-//! [`Watermark`]: the chosen prefix on disk, from which this member starts after a crash.
+//! [`Watermark`]: the persisted commit index, from which a member restarts after a crash.
 
 use std::collections::VecDeque;
 
@@ -6,12 +6,12 @@ use consensus_api::{Effects, Index, Op, WriteSeq};
 
 use super::{Message, MultiPaxos};
 
-/// The chosen prefix that was written to disk.
+/// The commit index that was written to disk, and the commit index that is durable.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Watermark {
     written: Index,
     durable: Index,
-    /// Written, and not durable yet.
+    /// Watermarks that are written but not durable yet, oldest first.
     pending: VecDeque<(WriteSeq, Index)>,
 }
 
@@ -28,7 +28,7 @@ impl Watermark {
         self.durable
     }
 
-    /// The write of this number records that everything up to `index` is chosen.
+    /// Records that write `seq` persists the commit index `index`.
     pub(super) fn write(&mut self, seq: WriteSeq, index: Index) {
         if index > self.written {
             self.written = index;
@@ -36,7 +36,7 @@ impl Watermark {
         }
     }
 
-    /// Everything written up to this number is durable.
+    /// Records that all writes up to `seq` are durable.
     pub(super) fn made_durable(&mut self, seq: WriteSeq) {
         while let Some((_, index)) = self.pending.front().filter(|(written, _)| *written <= seq) {
             self.durable = *index;
@@ -46,11 +46,11 @@ impl Watermark {
 }
 
 impl MultiPaxos {
-    /// Adds the chosen prefix to a batch that is written anyway. Every slot up to it is in that batch or an earlier one, and
-    /// chosen slots are never overwritten: so after a crash the slots below the watermark are on disk.
+    /// Piggybacks the commit index on a batch that is written anyway. Every slot up to the commit index is in that batch or an earlier batch,
+    /// and chosen slots are never overwritten. So after a crash, all slots up to the watermark are on disk.
     ///
-    /// After a change of voters it is written at once, and forced to disk by the promise beside it: after a power
-    /// failure the new voters must know without the old ones what those decided.
+    /// After a change of voters, the watermark is written at once, together with the promise, which forces a sync. After a power failure, the
+    /// new voters must know what the old voters decided without contacting them.
     pub(super) fn write_watermark(&mut self, effects: &mut Effects<Message>) {
         let (commit, known) = (self.commit, self.watermark.written);
         let effective_from = self.configurations.effective_from();

@@ -1,4 +1,4 @@
-//! [`Cell`]: the acceptor of one register, and the journal that keeps it.
+//! [`Cell`]: the acceptor state of one register, and the [`Journal`] that persists it.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ use consensus_api::{
 use super::messages::{Message, put_cell};
 use super::state::State;
 
-/// A state, and the ballot at which it was accepted.
+/// A register state and the ballot at which it was accepted.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Accepted {
-    /// The ballot.
+    /// The ballot of the acceptance.
     pub ballot: Generation,
-    /// The state.
+    /// The accepted state.
     pub state: State,
 }
 
-/// What an acceptor must never forget of one register.
+/// The durable acceptor state of one register.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Cell {
-    /// It acts for no ballot below this.
+    /// The promised ballot. The acceptor rejects all lower ballots.
     pub promised: Generation,
-    /// What it has accepted last.
+    /// The last accepted state.
     pub accepted: Option<Accepted>,
 }
 
 impl Cell {
-    /// Takes over the higher promise, and the newer state, of another acceptor. Returns whether that changed anything.
+    /// Merges another acceptor's cell by taking the higher promise and the newer accepted state. Returns true if this cell changed.
     pub(super) fn take_over(&mut self, theirs: Self) -> bool {
         let ballot_of = |cell: &Self| cell.accepted.as_ref().map(|accepted| accepted.ballot);
         let before = (self.promised, ballot_of(self));
@@ -42,39 +42,39 @@ impl Cell {
     }
 }
 
-/// The journal: the state of a cell after each of its changes, the newest last. It is this node's own log, not a replicated one: its
-/// indices only count.
+/// A member's local log of cell updates, newest last. The journal is not replicated, so its indices are only sequence numbers.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Journal {
     next: Index,
-    /// The entries up to here are removed: their cells were written again later.
+    /// The last removed index. The cells of all removed entries were rewritten later.
     compacted: Index,
-    /// Set while all cells are being written again.
+    /// The compaction in progress, which rewrites all cells.
     sweep: Option<Sweep>,
-    /// Bytes written since the last part of them.
+    /// Bytes written since the last compaction step.
     since_bytes: usize,
 }
 
-/// How far the cells were written again.
+/// The progress of a journal compaction.
 #[derive(Clone, Hash, Debug)]
 struct Sweep {
-    /// The journal up to here is removed once all were.
+    /// The last journal index to remove once all cells are rewritten.
     upto: Index,
-    /// The first key that was not.
+    /// The first key that has not been rewritten yet.
     next: Bytes,
 }
 
-/// A journal knows no ballots of its own.
+/// The constant generation of all journal entries. The journal has no ballots of its own.
 const WRITTEN: Generation = Generation::new(1, consensus_api::NodeId(0));
 
-/// The journal is compacted once it is longer than twice its cells and so many entries more.
+/// The journal is compacted once its length exceeds twice the number of cells by this number of entries.
 const JOURNAL_SLACK_ENTRIES: u64 = 4096;
-/// So many bytes are written again at a time, or as many as clients write meanwhile: so no client waits for long, and the compaction ends.
+/// Bounds on the bytes rewritten per compaction step. Between the bounds, a step rewrites as much as clients wrote since the last step, so
+/// that no client waits long and the compaction still finishes.
 const SWEEP_BYTES_MIN: usize = 1 << 20;
 const SWEEP_BYTES_MAX: usize = 64 << 20;
 
 impl Journal {
-    /// Reads the journal, and the cells in it, from the log.
+    /// Restores the journal and the cells from the log entries.
     pub(super) fn read(
         outline: &LogSummary,
         entries: &[Entry],
@@ -91,7 +91,7 @@ impl Journal {
         Ok((Self { next, compacted, sweep: None, since_bytes: 0 }, cells))
     }
 
-    /// Writes the current state of a cell.
+    /// Appends the current state of a cell.
     pub(super) fn write(&mut self, key: &Bytes, cell: &Cell, effects: &mut Effects<Message>) -> WriteSeq {
         let mut entry = encode(key, cell);
         (entry.index, entry.generation) = (self.next, WRITTEN);
@@ -100,7 +100,7 @@ impl Journal {
         effects.write(Op::Put(entry))
     }
 
-    /// If much of the journal is outdated: writes the next cells again, and removes the older part once all were written.
+    /// Runs one compaction step if most of the journal is obsolete. Removes the old entries once all cells are rewritten.
     pub(super) fn compact(
         &mut self,
         cells: &BTreeMap<Bytes, Cell>,
@@ -125,7 +125,7 @@ impl Journal {
         effects.write(Op::Compact { upto, generation: WRITTEN });
     }
 
-    /// Writes the keepers.
+    /// Persists the membership, with its store ids, as a snapshot mark.
     pub(super) fn mark(&self, membership: &Membership, effects: &mut Effects<Message>) {
         let index = self.compacted;
         let generation = if index == Index::ZERO { Generation::ZERO } else { WRITTEN };

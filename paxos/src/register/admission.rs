@@ -1,14 +1,14 @@
-//! [`Admission`]: when a disk may vote.
+//! [`Admission`]: decides when a member's disk may vote.
 //!
-//! A keeper is a node id and a disk. A process that starts under that id with an empty disk has lost what the keeper promised and accepted.
-//! So each keeper records the disks of all others, and refuses messages from any other disk.
+//! A member is identified by its node id and the store id of its disk. A process that starts under that node id with an empty disk has lost
+//! the member's promises and acceptances. So each member records the store ids of all other members, and rejects messages from any other disk.
 //!
 //! ```text
-//!   Meeting ─── all others have met it ──► Met ── all others know it ──► Member ── they know another ──► Replaced
-//!       └────────── others know its number by another disk ──► Returning ── all have supplied it ──┘
+//!   Discovering ── all others respond ──► Confirming ── all others have recorded it ──► Member ── they record another disk ──► Replaced
+//!        └──── others have recorded another disk ──► Rejoining ── state transfer from all ──┘
 //! ```
 //!
-//! The first line is implemented in [`bootstrap`](super::bootstrap), the second in [`returning`](super::returning).
+//! [`bootstrap`](super::bootstrap) implements the first line, and [`rejoin`](super::rejoin) the second.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,33 +19,33 @@ use consensus_api::{After, Effects, Generation, MessageError, NodeId, StoreId, T
 use super::returning::Supplied;
 use super::{Body, Message, Registers};
 
-/// Whether the disk of this keeper may vote, and what it waits for.
+/// The progress of this member's disk towards voting.
 #[derive(Clone, Debug)]
 pub(super) struct Admission {
     pub(super) store: StoreId,
     pub(super) stage: Stage,
-    /// The newest return that this keeper knows of, or its own.
+    /// The sequence number of the newest rejoin that this member knows of, which may be its own.
     pub(super) number: u64,
-    /// When the others are asked again.
+    /// Time of the next retry to the members that have not responded.
     pub(super) ask_at: Time,
-    /// When the operator gets a note about missing keepers.
+    /// Time at which to warn about members that have not responded.
     complain_at: Time,
-    /// The disks that were refused, by keeper.
+    /// The last rejected disk of each member, so that each disk causes only one warning.
     refused: BTreeMap<NodeId, StoreId>,
     pub(super) notes: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
-    /// No other keeper is known to vote yet: the keepers that have answered, and their disks.
+    /// Bootstrap, step 1: no other member is known to vote yet. Holds the members that have responded, with their disks.
     Meeting(BTreeMap<NodeId, StoreId>),
-    /// It has recorded the disks of all others: the keepers that have recorded this one, too.
+    /// Bootstrap, step 2: this member has recorded all other disks. Holds the members that have recorded this disk.
     Met(BTreeSet<NodeId>),
-    /// It replaces a lost disk: what the others have supplied.
+    /// This disk replaces a lost disk. Holds the progress of the state transfer from each other member.
     Returning(BTreeMap<NodeId, Supplied>),
-    /// It can vote.
+    /// This disk can vote.
     Member,
-    /// It could, until the others recorded that disk for this keeper.
+    /// This disk could vote, until the other members recorded the given disk for this node.
     Replaced(StoreId),
 }
 
@@ -54,7 +54,7 @@ const MEMBER: u8 = 2;
 const MET: u8 = 3;
 
 impl Admission {
-    /// The stage of a disk with this hard state. A disk without an id is never recorded.
+    /// Restores the admission state from the hard state. A disk without an id is never recorded, and votes at once.
     pub(super) fn of(
         store: StoreId,
         hard_state: Option<&Bytes>,
@@ -74,12 +74,12 @@ impl Admission {
         Ok(Self { store, stage, number, ask_at: now, complain_at, refused, notes })
     }
 
-    /// Whether it promises and accepts.
+    /// Returns true if this member responds to phase 1 and phase 2 requests.
     pub(super) const fn can_vote(&self) -> bool {
         matches!(self.stage, Stage::Member | Stage::Replaced(_))
     }
 
-    /// Whether it has recorded the disks of all others.
+    /// Returns true if this member has recorded the disks of all other members.
     pub(super) const fn knows_others(&self) -> bool {
         self.can_vote() || matches!(self.stage, Stage::Met(_))
     }
@@ -88,11 +88,11 @@ impl Admission {
         if self.can_vote() { Time::MAX } else { self.ask_at }
     }
 
-    /// The part that is written to disk.
+    /// Returns the hard state: the stage and the rejoin number.
     fn encoded_stage(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(match self.stage {
-            // Before the others have answered there is nothing to write.
+            // `Discovering` is never written: there is nothing to persist until the other members have responded.
             Stage::Meeting(_) | Stage::Returning(_) => RETURNING,
             Stage::Met(_) => MET,
             Stage::Member | Stage::Replaced(_) => MEMBER,
@@ -103,7 +103,7 @@ impl Admission {
 }
 
 impl Registers {
-    /// Why this keeper cannot vote, and the remedy; `None` if it can.
+    /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
     pub fn obstacle(&self) -> Option<String> {
         let (node, own) = (self.node, self.admission.store);
         let missing = || self.unheard().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
@@ -127,7 +127,7 @@ impl Registers {
         }
     }
 
-    /// The others that this disk waits for.
+    /// Returns the other members whose response the current stage still needs.
     fn unheard(&self) -> Vec<NodeId> {
         let is_heard = |member: &NodeId| match &self.admission.stage {
             Stage::Meeting(met) => met.contains_key(member),
@@ -138,7 +138,7 @@ impl Registers {
         self.others().filter(|member| !is_heard(member)).collect()
     }
 
-    /// Whether messages from this disk count as the keeper's. If not, answers with the disk that is recorded for it.
+    /// Returns true unless a disk other than `store` is recorded for member `from`. A rejected disk is sent the recorded store id.
     pub(super) fn admits(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) -> bool {
         if mutated("paxos/register-any-disk-is-believed") {
             return true;
@@ -156,7 +156,7 @@ impl Registers {
         false
     }
 
-    /// Asks the keepers that have not answered, as long as this disk cannot vote.
+    /// Retries the members that have not responded, while this disk cannot vote.
     pub(super) fn seek_admission(&mut self, effects: &mut Effects<Message>) {
         if self.admission.deadline() > self.now || self.continue_if_all_answered(effects) {
             return;
@@ -174,28 +174,28 @@ impl Registers {
             Stage::Returning(supplies) => (Supplied::next(supplies.get(&member)), Body::Return),
             _ => (Bytes::new(), Body::Introduce),
         };
-        // That it is returning must be durable first: otherwise the others would have it recorded, and it would bootstrap again.
+        // The rejoin stage must be durable first. Otherwise the others could record this disk, and it would bootstrap again after a crash.
         self.send(member, key, body, effects);
     }
 
-    /// Sends a message that depends on what this disk holds.
+    /// Sends an admission message once all earlier writes are durable.
     fn send(&self, to: NodeId, key: Bytes, body: Body, effects: &mut Effects<Message>) {
         let ballot = Generation::new(self.admission.number, self.node);
         effects.send(to, After::Durable(effects.newest_write()), Message { key, ballot, body });
     }
 
-    /// Answers a disk with the one that is recorded for its keeper.
+    /// Responds to disk `asked` with the store id that is recorded for member `to`.
     pub(super) fn send_known(&self, to: NodeId, asked: StoreId, effects: &mut Effects<Message>) {
         let known = self.membership.store(to).unwrap_or_default();
         self.send(to, Bytes::new(), Body::KnownBy { asked, known }, effects);
     }
 
-    /// Answers a disk that this one has not recorded the others yet.
+    /// Responds to disk `asked` that this member has not recorded the other disks yet.
     pub(super) fn send_new(&self, to: NodeId, asked: StoreId, effects: &mut Effects<Message>) {
         self.send(to, Bytes::new(), Body::New { asked }, effects);
     }
 
-    /// Takes the next step, if all others have answered. Returns whether this disk can vote now.
+    /// Advances to the next stage if all other members have responded. Returns true if this disk can vote now.
     pub(super) fn continue_if_all_answered(&mut self, effects: &mut Effects<Message>) -> bool {
         while !self.admission.can_vote() && self.unheard().is_empty() {
             let next = match &self.admission.stage {
@@ -219,7 +219,7 @@ impl Registers {
         self.admission.can_vote()
     }
 
-    /// Records the disk of every keeper, as far as the others have reported them.
+    /// Records this disk and the reported store ids of the other members. Returns `false` if the membership rejects a store id.
     fn know_all(&mut self) -> bool {
         let stores: Vec<(NodeId, StoreId)> = match &self.admission.stage {
             Stage::Meeting(met) => met.iter().map(|(node, store)| (*node, *store)).collect(),
@@ -235,13 +235,13 @@ impl Registers {
         true
     }
 
-    /// Writes the disks of the keepers, and this one's stage.
+    /// Persists the store ids of all members, and the stage of this disk.
     pub(super) fn write_members(&self, effects: &mut Effects<Message>) {
         self.journal.mark(&self.membership, effects);
         effects.write_hard_state(self.admission.encoded_stage());
     }
 
-    /// Writes this disk's stage.
+    /// Persists the stage of this disk.
     pub(super) fn write_stage(&self, effects: &mut Effects<Message>) {
         effects.write_hard_state(self.admission.encoded_stage());
     }

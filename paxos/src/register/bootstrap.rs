@@ -1,10 +1,12 @@
-//! Bootstrap: how the keepers record each other's disks.
+//! Bootstrap: the members record each other's store ids.
 //!
-//! First every other keeper has to answer *this disk*, and none may have another disk recorded for its node. This disk writes down the
-//! disks of those that answered. It can vote once each of them reports that it has recorded this one, too. So a keeper that was ever part
-//! of a quorum knows the disks of all others, and they know its disk. A new disk that replaces a lost one then learns of the lost one from
-//! them, however early that was lost. (A majority is not enough: to a keeper that was away all the time, a lost disk looks like one that
-//! never existed. Nor are answers alone: two new disks under one node id would bootstrap the registers with half of the others each.)
+//! First, every other member has to respond to *this disk*, and none may have recorded another disk for this node. This member then persists
+//! the store ids of the responders. It can vote once each responder reports that it has recorded this disk too. So a member that was ever
+//! part of a quorum knows the disks of all other members, and they know its disk. A disk that replaces a lost disk therefore learns of the
+//! loss, however early the loss happened.
+//!
+//! A majority is not enough: to a member that was offline all the time, a lost disk looks like a disk that never existed. Responses alone are
+//! not enough either: two new disks under one node id could each bootstrap with half of the other members.
 
 use consensus_api::{Effects, NodeId, StoreId};
 
@@ -12,7 +14,7 @@ use super::admission::Stage;
 use super::{Message, Registers};
 
 impl Registers {
-    /// A disk asks which one is recorded for its keeper.
+    /// Handles a disk's request for the store id that is recorded for its node.
     pub(super) fn on_introduce(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         if self.admission.knows_others() {
             return self.send_known(from, store, effects);
@@ -20,12 +22,12 @@ impl Registers {
         if let Stage::Meeting(met) = &mut self.admission.stage
             && met.get(&from).is_some_and(|met| *met != store)
         {
-            met.remove(&from); // it has another disk now, which has to answer
+            met.remove(&from); // the member's new disk has to respond again
         }
         self.send_new(from, store, effects);
     }
 
-    /// Another keeper has answered this disk, and has no other one recorded for this node.
+    /// Handles a response from a member that has recorded no other disk for this node.
     pub(super) fn on_met(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         if let Stage::Meeting(met) = &mut self.admission.stage {
             met.insert(from, store);
@@ -33,7 +35,7 @@ impl Registers {
         }
     }
 
-    /// Another keeper reports the disk that it has recorded for this one, as of which return.
+    /// Handles a member's report that it has recorded disk `known` for this node, as of rejoin `number`.
     pub(super) fn on_known_by(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -56,7 +58,7 @@ impl Registers {
                 ));
                 self.begin_return(number, effects);
             }
-            // Another keeper returned, or another disk claims this node: those that supplied this disk may have recorded that one now.
+            // Another member rejoined, or another disk claims this node. Members that sent their state may have recorded that disk since.
             Stage::Returning(_) if is_later || is_newer && !is_own => self.begin_return(number, effects),
             Stage::Member if is_newer && !is_own => {
                 self.admission.stage = Stage::Replaced(known);

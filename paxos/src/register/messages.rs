@@ -1,4 +1,4 @@
-//! [`Message`]: the messages between the keepers of registers, and their encoding.
+//! [`Message`]: the messages between register members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Generation, Lane, MessageError, NodeId, StoreId, Wire as _, wire};
@@ -6,58 +6,58 @@ use consensus_api::{Generation, Lane, MessageError, NodeId, StoreId, Wire as _, 
 use super::acceptor::{Accepted, Cell};
 use super::state::State;
 
-/// A message from one keeper to another about one register.
+/// A message from one register member to another.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
-    /// The register; for a returning keeper, the first one that it lacks.
+    /// The key of the register. During a rejoin, the first key of the requested range.
     pub key: Bytes,
-    /// The ballot that it belongs to; in [`Look`](Body::Look) and its answer, the number of the question; from
-    /// [`Introduce`](Body::Introduce) on, that of the newest return.
+    /// The ballot of the message. In [`Look`](Body::Look) and [`Seen`](Body::Seen), the round is the id of the quorum read. In the admission
+    /// messages, from [`Introduce`](Body::Introduce) on, the round is the sequence number of the newest rejoin.
     pub ballot: Generation,
-    /// The content.
+    /// The kind of message and its fields.
     pub body: Body,
 }
 
-/// The kinds of message.
+/// The kinds of register message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Body {
-    /// Phase 1: promise this ballot.
+    /// Phase 1 request: asks for a promise of the ballot.
     Prepare,
-    /// Answers [`Prepare`](Self::Prepare): it is promised, durably, and this was accepted last.
+    /// Phase 1 response: the ballot is durably promised. Contains the last accepted state.
     Promise(Option<Accepted>),
-    /// Phase 2: accept this state.
+    /// Phase 2 request: asks the receiver to accept the state.
     Accept(State),
-    /// Answers [`Accept`](Self::Accept): it is accepted, durably.
+    /// Phase 2 response: the state is durably accepted.
     Accepted,
-    /// A higher ballot has been promised.
+    /// Rejects a request, because the sender has promised the given higher ballot.
     Nack(Generation),
-    /// Asks what was accepted last. Promises nothing.
+    /// Quorum read request: asks for the last accepted state, without a promise.
     Look,
-    /// Answers [`Look`](Self::Look).
+    /// Quorum read response to [`Look`](Self::Look), with the last accepted state.
     Seen(Option<Accepted>),
-    /// A disk that has recorded no other asks which one is recorded for its keeper.
+    /// Bootstrap request: a disk that cannot vote yet asks for the store id that is recorded for its node.
     Introduce,
-    /// Answers [`Introduce`](Self::Introduce): the sender has not recorded the others' disks yet.
+    /// Response to [`Introduce`](Self::Introduce): the sender has not recorded the other members' disks yet.
     New {
-        /// The disk that asked.
+        /// The disk that sent the request.
         asked: StoreId,
     },
-    /// Answers a disk: this one is recorded for its keeper.
+    /// Reports the store id that the sender has recorded for the receiver's node.
     KnownBy {
-        /// The disk that is answered.
+        /// The disk that this message responds to.
         asked: StoreId,
-        /// The one that is recorded; zero if none is.
+        /// The recorded store id, or zero if there is none.
         known: StoreId,
     },
-    /// A new disk asks to replace a lost one, and for the receiver's registers from a key on.
+    /// Rejoin request: a new disk asks to replace a lost disk, and requests the receiver's registers from [`Message::key`] on.
     Return,
-    /// Answers [`Return`](Self::Return): the new disk is durably recorded, and here are the next registers; none if that was all.
+    /// State transfer, in response to [`Return`](Self::Return). The sender has durably recorded the new disk.
     Supply {
-        /// The disk that asked.
+        /// The disk that sent the request.
         asked: StoreId,
-        /// The disks that the sender has recorded for the keepers, itself included.
+        /// The store ids that the sender has recorded for the members, including its own.
         keepers: Vec<(NodeId, StoreId)>,
-        /// Registers, in the order of their keys.
+        /// The next registers, sorted by key. Empty at the end of the transfer.
         cells: Vec<(Bytes, Cell)>,
     },
 }
@@ -93,13 +93,13 @@ wire!(Message { key, ballot } Body {
     12 => Supply { asked, keepers, cells },
 });
 
-/// A register, and what an acceptor must never forget of it.
+/// Encodes a register's key and acceptor state.
 pub(super) fn put_cell(out: &mut BytesMut, key: &Bytes, cell: &Cell) {
     key.put(out);
     cell.put(out);
 }
 
-/// The bytes that a register takes in a message.
+/// Returns the encoded size of a register's key and acceptor state, in bytes.
 pub(super) fn cell_bytes(key: &Bytes, cell: &Cell) -> usize {
     let mut out = BytesMut::new();
     put_cell(&mut out, key, cell);

@@ -1,23 +1,22 @@
 //! [`Registers`]: one value for each key, decided key by key, without a leader and without a log.
 //!
-//! Each key is an instance of Paxos whose value may change (Rystsov 2018, "CASPaxos: Replicated State Machines without logs"): a proposer
-//! asks a quorum for promises, takes the state of the highest ballot among what they have accepted, changes it, and has a quorum accept the
-//! outcome. A write-once register ([`Change::Init`]) is Lamport's single-decree Paxos.
+//! Each key is a Paxos instance whose value may change (Rystsov 2018, "CASPaxos: Replicated State Machines without logs"). A proposer
+//! collects promises from a quorum, takes the accepted state with the highest ballot, applies a change, and has a quorum accept the result.
+//! A write-once register ([`Change::Init`]) is Lamport's single-decree Paxos.
 //!
-//! The state machine here is pure. Requests, messages, durable writes and time go in; messages, writes (of a journal, as operations of
-//! [`consensus_api::LogStorage`]) and answers come out. An acceptor's promise or acceptance is in its journal before it is sent.
+//! The state machine is pure. Its inputs are requests, messages, completed writes and time. Its outputs are messages, journal writes (as
+//! operations of [`consensus_api::LogStorage`]) and responses. A promise or an acceptance is durable in the journal before it is sent.
 //!
-//! * **A read finishes an unfinished write.** If a quorum reports one and the same ballot, that state is chosen and is the answer;
-//!   otherwise the state is proposed again, unchanged (CASSANDRA-12126; scylladb #6299).
-//! * **A change whose condition does not hold is a read,** with the same rule.
-//! * **A change has an id,** and the state remembers the last [`RECENT_CHANGES_MAX`] of them, and the last one of each keeper. A client
-//!   without an answer repeats the change under the same id, and gets the first outcome instead of changing the state twice. If that
-//!   outcome is no longer remembered, it gets [`Ending::Forgotten`].
+//! * **A read finishes an unfinished write.** If a quorum reports the same ballot, that state is chosen and is returned. Otherwise the
+//!   state is proposed again, unchanged (CASSANDRA-12126; scylladb #6299).
+//! * **A change whose condition fails is a read,** and also finishes an unfinished write.
+//! * **A change has an id.** The state records the last [`RECENT_CHANGES_MAX`] ids, and the last id of each member. A client without a
+//!   response retries under the same id, and gets the first outcome instead of changing the state twice. If that outcome is no longer
+//!   recorded, the client gets [`Ending::Forgotten`].
+//! * **A member is tied to its disk.** A replacement disk can vote only after a state transfer from all other members. See `admission.rs`,
+//!   `bootstrap.rs` and `rejoin.rs`.
 //!
-//! * **A keeper is known by its disk,** and can vote with another one only once all others have supplied it: see `admission.rs`,
-//!   `bootstrap.rs`, `returning.rs`.
-//!
-//! Members are fixed. Deleted keys leave a tombstone, which stays.
+//! The membership is fixed. A deleted key leaves a permanent tombstone.
 
 mod acceptor;
 mod admission;
@@ -46,50 +45,51 @@ use self::admission::Admission;
 use self::proposer::Task;
 use crate::ballot_backoff::BallotBackoff;
 
-/// Identifies a request within one incarnation of its keeper.
+/// Identifies a request within one incarnation of a member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
 /// The outcome of a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Ending {
-    /// It was carried out.
+    /// The request was executed.
     Done(Answer),
-    /// No quorum could be reached in time. It did not happen.
+    /// The request timed out before its change was proposed. The change did not take effect.
     NotDone,
-    /// No quorum answered in time. It may have happened, or may still happen: repeat it under the same [`ChangeId`].
+    /// No quorum responded in time. The change may have taken effect, or may do so later. Retry it under the same [`ChangeId`].
     Unknown,
-    /// It was repeated, and it is no longer remembered whether it took effect before. It takes no effect now.
+    /// The request is a retry, and the outcome of the first attempt is no longer recorded. The retry has no effect.
     Forgotten,
 }
 
-/// A request.
+/// A client's request to read or change a register.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asked {
     /// Identifies the request; unique in this incarnation.
     pub request: RequestId,
-    /// Identifies the change in all its repetitions.
+    /// Identifies the change across all its retries.
     pub id: ChangeId,
-    /// It may have been requested before, here or elsewhere, under this id. `false` means that it certainly was not.
+    /// True if the change may have been requested before under this id, at any member. `false` guarantees that it was not.
     pub again: bool,
-    /// The change.
+    /// The operation to execute.
     pub change: Change,
 }
 
-/// A keeper of registers: acceptor of all keys, proposer of those that its clients request. See the [module's page](self).
+/// The state machine of one member: the acceptor for all keys, and the proposer for its own clients' requests. The
+/// [module documentation](self) describes the protocol.
 #[derive(Clone, Debug)]
 pub struct Registers {
     node: NodeId,
-    /// The keepers, and the disks that are recorded for them.
+    /// The members and their recorded store ids.
     membership: Membership,
     admission: Admission,
     cells: BTreeMap<Bytes, Cell>,
     journal: Journal,
-    /// Keys with a promise that is being written, and the number of that write.
+    /// For each key whose cell is not durable yet, the pending write.
     unsynced: BTreeMap<Bytes, WriteSeq>,
     tasks: BTreeMap<Bytes, Task>,
     endings: Vec<(RequestId, Ending)>,
-    /// Counts questions that promise nothing.
+    /// The id of the last quorum read. Starts at a random value.
     looks: u64,
     times: Timeouts,
     now: Time,
@@ -97,7 +97,7 @@ pub struct Registers {
     prng: Prng,
 }
 
-/// A fingerprint of the protocol's state: without times, random numbers, and how often the journal was written.
+/// Hashes the protocol state for model checking, without times, random numbers and the journal position.
 impl Hash for Registers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { node, membership, cells, unsynced, tasks, endings, .. } = self;
@@ -106,12 +106,12 @@ impl Hash for Registers {
     }
 }
 
-/// The timeouts of a keeper.
+/// The timeouts of a register member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// Messages are repeated after so long without an answer. 100 ms by default.
+    /// Interval after which a message without a response is retransmitted. 100 ms by default.
     pub retry_after: Duration,
-    /// Requests end after so long. 5 s by default.
+    /// Timeout of a request. 5 s by default.
     #[doc(alias = "timeout")]
     pub deadline: Duration,
 }
@@ -127,13 +127,12 @@ impl Default for Timeouts {
 }
 
 impl Registers {
-    /// A keeper, given by its node id and its disk, in the state that its journal holds: `entries` are all of them, in order. `seed` must
-    /// differ between incarnations.
+    /// Restores a member from its journal. `entries` must be the whole journal, in order. `seed` must differ between incarnations.
     ///
     /// A disk without an id ([`StoreId::default`]) is never recorded, so its loss is not detected.
     ///
     /// # Errors
-    /// [`MessageError`] when the entries are no journal of a keeper.
+    /// [`MessageError`] if the log is not a valid register journal.
     pub fn recover(
         (node, store): (NodeId, StoreId),
         mut membership: Membership,
@@ -164,14 +163,14 @@ impl Registers {
         })
     }
 
-    /// Takes a request. Those for one key are carried out one after the other.
+    /// Submits a request. Requests for the same key are executed in order, one at a time.
     pub fn request(&mut self, now: Time, key: Bytes, asked: Asked, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
         self.enqueue(&key, asked);
         self.proceed(&key, effects);
     }
 
-    /// A message came from a keeper, from that disk.
+    /// Handles a message that member `from` sent while running on disk `store`.
     pub fn message(
         &mut self,
         now: Time,
@@ -188,7 +187,7 @@ impl Registers {
         match body {
             Body::Introduce => self.on_introduce(from, store, effects),
             Body::Return => self.on_return(from_disk, (number, key), effects),
-            // Answers to another disk of this keeper do not concern this one.
+            // Ignore responses to another disk of this node.
             Body::New { asked } if asked == own => self.on_met(from, store, effects),
             Body::KnownBy { asked, known } if asked == own => {
                 self.on_known_by(from_disk, (known, number), effects);
@@ -205,7 +204,7 @@ impl Registers {
             Body::Nack(promised) => self.on_nack(&key, ballot, promised),
             Body::Look => {
                 let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.clone());
-                // A state that is not durable may be lost, and must not be taken for chosen.
+                // A state that is not durable may be lost, so the reader must not count it as chosen.
                 let after = self.unsynced.get(&key).map_or(After::Now, |seq| After::Durable(*seq));
                 effects.send(from, after, Message { key, ballot, body: Body::Seen(accepted) });
             }
@@ -213,7 +212,7 @@ impl Registers {
         }
     }
 
-    /// Everything written up to this number is durable.
+    /// Reports that all writes up to `seq` are durable.
     pub fn durable(&mut self, now: Time, seq: WriteSeq, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
         self.unsynced.retain(|_, written| *written > seq);
@@ -224,7 +223,7 @@ impl Registers {
         self.journal.compact(&self.cells, &self.membership, effects);
     }
 
-    /// The time of [`deadline`](Self::deadline) has come.
+    /// Handles retransmissions and timeouts. Call it when [`deadline`](Self::deadline) is reached.
     pub fn tick(&mut self, now: Time, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
         self.seek_admission(effects);
@@ -236,13 +235,13 @@ impl Registers {
         }
     }
 
-    /// When to call [`tick`](Self::tick) next.
+    /// Returns the time at which to call [`tick`](Self::tick) next.
     pub fn deadline(&self) -> Time {
         let of_tasks = self.tasks.values().map(Task::deadline).min().unwrap_or(Time::MAX);
         of_tasks.min(self.admission.deadline())
     }
 
-    /// Whether a message that was held back until its write was durable may still be sent.
+    /// Returns true if a message that was held back until its write was durable may still be sent.
     pub fn still_true(&self, message: &Message) -> bool {
         match &message.body {
             Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Accepted => {
@@ -252,22 +251,22 @@ impl Registers {
         }
     }
 
-    /// Requests that have ended since the last call.
+    /// Returns the outcomes of the requests that have finished since the last call.
     pub fn take_endings(&mut self) -> Vec<(RequestId, Ending)> {
         std::mem::take(&mut self.endings)
     }
 
-    /// Notes for the operator since the last call.
+    /// Returns the operator warnings raised since the last call.
     pub fn take_notes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.admission.notes)
     }
 
-    /// What this member has accepted last in a register, and the highest ballot it has promised there.
+    /// Returns this member's promised ballot and last accepted state for `key`.
     pub fn cell(&self, key: &[u8]) -> Option<(Generation, Option<&Accepted>)> {
         self.cells.get(key).map(|cell| (cell.promised, cell.accepted.as_ref()))
     }
 
-    /// Phase 1, the acceptor's side (Lamport 2001, section 2.2).
+    /// Handles a phase 1 request (Lamport 2001, section 2.2).
     fn on_prepare(&mut self, from: NodeId, key: Bytes, ballot: Generation, effects: &mut Effects<Message>) {
         if ballot.node != from {
             return;
@@ -279,7 +278,7 @@ impl Registers {
         effects.send(from, after, Message { key, ballot, body: Body::Promise(accepted) });
     }
 
-    /// Phase 2, the acceptor's side. Accepting a ballot promises it, too (frankenpaxos' CASPaxos forgot to).
+    /// Handles a phase 2 request. Accepting a state also promises its ballot (frankenpaxos' CASPaxos omitted that).
     fn on_accept(
         &mut self,
         from: NodeId,
@@ -308,8 +307,8 @@ impl Registers {
         effects.send(to, After::Now, Message { key, ballot, body: Body::Nack(promised) });
     }
 
-    /// Promises a ballot for a key. Returns what must be durable before that is sent; `None` if a higher one is promised. An attempt of
-    /// this member at a lower ballot is over.
+    /// Promises `ballot` for `key`, and ends this member's own attempt at a lower ballot. Returns the condition for sending the promise, or
+    /// `None` if a higher ballot is already promised.
     fn promise(&mut self, key: &Bytes, ballot: Generation, effects: &mut Effects<Message>) -> Option<After> {
         let cell = self.cells.entry(key.clone()).or_default();
         if ballot < cell.promised {

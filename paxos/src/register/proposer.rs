@@ -1,4 +1,4 @@
-//! [`Task`]: the requests for one key. A keeper carries out one at a time, in one or several attempts.
+//! [`Task`]: the proposer for one key. A member executes one request per key at a time, in one or more attempts.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -12,18 +12,18 @@ use super::acceptor::Accepted;
 use super::state::{Answer, Change, ChangeId};
 use super::{Asked, Body, Ending, Message, Registers, RequestId};
 
-/// The requests for one key, and the progress of the first one.
+/// The queued requests for one key, and the progress of the first request.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     requests: Vec<Request>,
     stage: Stage,
-    /// When messages are repeated, or the next attempt begins.
+    /// Time of the next retransmission or attempt.
     due: Time,
     /// The highest round seen.
     round_seen: u64,
-    /// When the ballot under way began.
+    /// Start time of the ballot in progress.
     begun: Option<Time>,
-    /// The last attempt was lost.
+    /// True if the last attempt was preempted by a higher ballot.
     lost: bool,
 }
 
@@ -31,35 +31,35 @@ pub(super) struct Task {
 struct Request {
     id: RequestId,
     change_id: ChangeId,
-    /// It may have been requested before, under the same id.
+    /// True if the change may have been requested before under the same id.
     again: bool,
     change: Change,
-    /// A state that contains it was proposed: it may have happened.
+    /// True once a state that contains the change was proposed. From then on the change may take effect.
     proposed: bool,
     expires: Time,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Nothing is under way; the next attempt begins when it is due.
+    /// No attempt is in progress. The next attempt starts at `Task::due`.
     Idle,
-    /// A read without a ballot, which succeeds if a quorum reports the same one: the keepers that have
-    /// answered the question of this number, and the state they reported.
+    /// A quorum read without a ballot, which succeeds if a quorum reports the same accepted ballot. Holds the id of the read, the members
+    /// that have responded, and the state that they reported.
     Looking { question: u64, heard: Vec<NodeId>, seen: Option<Accepted> },
-    /// Phase 1: the keepers that have promised, and the reported state of the highest ballot. This keeper's
-    /// own promise counts once it is durable.
+    /// Phase 1. Holds the members that have promised, and the reported state with the highest ballot. This member's own promise counts once
+    /// it is durable.
     Preparing { ballot: Generation, promised: Vec<NodeId>, highest: Option<Accepted> },
-    /// Phase 2: the keepers that have accepted; this one's own acceptance counts once it is durable.
+    /// Phase 2. Holds the members that have accepted. This member's own acceptance counts once it is durable.
     Accepting { ballot: Generation, accepted: Vec<NodeId>, writing: Option<WriteSeq>, answer: Answer },
 }
 
 impl Task {
-    /// When something is to be done for this key.
+    /// Returns the time of the next retransmission, attempt or request timeout.
     pub(super) fn deadline(&self) -> Time {
         self.requests.iter().map(|request| request.expires).min().unwrap_or(Time::MAX).min(self.due)
     }
 
-    /// The ballot of the attempt under way.
+    /// Returns the ballot of the attempt in progress.
     const fn ballot(&self) -> Option<Generation> {
         match self.stage {
             Stage::Preparing { ballot, .. } | Stage::Accepting { ballot, .. } => Some(ballot),
@@ -68,7 +68,7 @@ impl Task {
     }
 }
 
-/// Without times. The order of answers does not count.
+/// Hashes the task without times, and independently of the order of responses.
 impl Hash for Task {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for Request { id, change_id, again, change, proposed, .. } in &self.requests {
@@ -97,7 +97,7 @@ impl Registers {
         task.requests.push(Request { id, change_id, again, change, proposed: false, expires });
     }
 
-    /// Begins with the first request, if nothing is under way and it is time.
+    /// Starts an attempt for the first request, if the task is idle and its backoff has expired.
     pub(super) fn proceed(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         if !matches!(task.stage, Stage::Idle) || task.due > self.now {
@@ -108,7 +108,7 @@ impl Registers {
             return;
         };
         if !self.admission.can_vote() {
-            task.due = Time::MAX; // until it does
+            task.due = Time::MAX; // `restart_attempts` resumes the task once this member can vote
             return;
         }
         if request.change == Change::Read && !task.lost {
@@ -118,7 +118,7 @@ impl Registers {
         }
     }
 
-    /// Ends the attempt under way, and begins with all requests again.
+    /// Abandons the attempts in progress for all keys, and starts new attempts.
     pub(super) fn begin_anew(&mut self, effects: &mut Effects<Message>) {
         let keys: Vec<Bytes> = self.tasks.keys().cloned().collect();
         for key in keys {
@@ -129,8 +129,8 @@ impl Registers {
         }
     }
 
-    /// Asks all keepers what they have accepted. If a quorum reports one ballot, its state is chosen. It is
-    /// the newest chosen one, because a member of this quorum would have accepted any newer one.
+    /// Starts a quorum read. If a quorum reports the same ballot, that state is chosen. It is also the newest chosen state, because a
+    /// member of the quorum would have accepted any newer chosen state.
     fn look(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         self.looks = self.looks.wrapping_add(1);
         let question = self.looks;
@@ -164,7 +164,7 @@ impl Registers {
         if ballot(seen) == ballot(&accepted) {
             self.count_looks(key, effects);
         } else {
-            self.prepare(key, effects); // an unfinished write is finished first
+            self.prepare(key, effects); // finish the unfinished write first
         }
     }
 
@@ -180,8 +180,8 @@ impl Registers {
         }
     }
 
-    /// Phase 1, with a ballot above all seen. This keeper's own promise is durable before the ballot is sent,
-    /// so none is begun twice (phxpaxos #145).
+    /// Starts phase 1 with a ballot above all observed ballots. This member's own promise is durable before the ballot is sent, so no
+    /// ballot is started twice (phxpaxos #145).
     fn prepare(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let promised = self.cells.get(key).map_or(0, |cell| cell.promised.round);
         let Some(task) = self.tasks.get_mut(key) else { return };
@@ -219,9 +219,9 @@ impl Registers {
         self.count_promises(key, effects);
     }
 
-    /// Once a quorum has promised: proposes the state of the highest ballot among theirs, with the change
-    /// applied. This keeper has durably accepted it before it is sent: if another keeper loses its disk, this
-    /// one can supply what that one had accepted.
+    /// Starts phase 2 once a quorum has promised: applies the change to the reported state with the highest ballot, and proposes the result.
+    /// This member durably accepts the state before sending it. So if another member loses its disk, this member can restore what that
+    /// member had accepted.
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let own = !self.unsynced.contains_key(key);
         let (node, retry_at) = (self.node, self.now + self.times.retry_after);
@@ -237,7 +237,7 @@ impl Registers {
         let Ok((state, answer)) = applied else {
             return self.end_first(key, Ending::Forgotten, effects);
         };
-        let mut is_answered = false; // only once a quorum has accepted the state
+        let mut is_answered = false; // respond only once a quorum has accepted the state
         is_answered |= mutated("paxos/register-answered-unfinished") && !answer.changed;
         if is_answered {
             return self.done(key, answer, effects);
@@ -270,7 +270,7 @@ impl Registers {
         }
     }
 
-    /// This keeper's writes of a key are durable: its own promise and acceptance count.
+    /// Counts this member's own promise and acceptance for `key`, once the writes up to `seq` are durable.
     pub(super) fn on_own_durable(&mut self, key: &Bytes, seq: WriteSeq, effects: &mut Effects<Message>) {
         self.count_promises(key, effects);
         let node = self.node;
@@ -293,12 +293,12 @@ impl Registers {
         }
     }
 
-    /// The first request is carried out; the next one begins.
+    /// Completes the first request with `answer`, and starts the next request.
     fn done(&mut self, key: &Bytes, answer: Answer, effects: &mut Effects<Message>) {
         self.end_first(key, Ending::Done(answer), effects);
     }
 
-    /// The first request ends; the next one begins.
+    /// Finishes the first request with the given outcome, and starts the next request.
     fn end_first(&mut self, key: &Bytes, ending: Ending, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.due, task.lost) = (Stage::Idle, self.now, false);
@@ -321,8 +321,8 @@ impl Registers {
         }
     }
 
-    /// This keeper has promised a higher ballot than before. Its own attempt at a lower one is over. If it
-    /// waits for its turn, and another keeper was faster, the wait begins anew.
+    /// Handles a raised promise. This member's own attempt at a lower ballot ends. If this member is backing off and yet another member
+    /// has started a ballot, the backoff restarts.
     pub(super) fn overtaken(&mut self, key: &Bytes, before: Generation, ballot: Generation) {
         let Some(task) = self.tasks.get(key) else { return };
         let waits = matches!(task.stage, Stage::Idle) && task.lost;
@@ -332,7 +332,7 @@ impl Registers {
         }
     }
 
-    /// Lets another member have its turn.
+    /// Ends the attempt, and backs off in favour of `member`.
     fn back_off_for(&mut self, member: NodeId, key: &Bytes) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.lost) = (Stage::Idle, true);
@@ -340,23 +340,23 @@ impl Registers {
         task.due = self.now + self.backoff.wait(&self.membership, [member, self.node], &mut self.prng);
     }
 
-    /// Ends requests that have waited for too long.
+    /// Finishes the requests that have timed out.
     pub(super) fn expire(&mut self, key: &Bytes) {
         let now = self.now;
         let Some(task) = self.tasks.get_mut(key) else { return };
         let begun = task.requests.first().map(|first| first.id);
         for late in task.requests.extract_if(.., |request| request.expires <= now) {
             if Some(late.id) == begun {
-                // Any keeper may finish what was proposed for it.
+                // Any member may still finish what was proposed for this request.
                 (task.stage, task.due) = (Stage::Idle, now);
             }
-            // A repeated request may have taken effect the first time.
+            // A retry may have taken effect in an earlier attempt.
             let ending = if late.proposed || late.again { Ending::Unknown } else { Ending::NotDone };
             self.endings.push((late.id, ending));
         }
     }
 
-    /// Repeats messages that may be lost, or begins the next attempt.
+    /// Retransmits the messages of the attempt in progress, or starts the next attempt.
     pub(super) fn on_due(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let waits = self.unsynced.contains_key(key);
         let retry_at = self.now + self.times.retry_after;
@@ -372,7 +372,7 @@ impl Registers {
             }
         };
         task.due = retry_at;
-        // Otherwise it has not been sent yet: it waits for the disk.
+        // While the write is pending, the original message is still held back.
         if !waits {
             self.send_to_others(key, ballot, &body, After::Now, effects);
         }

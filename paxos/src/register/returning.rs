@@ -1,22 +1,21 @@
-//! Return: how a keeper that has lost its disk can vote again.
+//! Rejoin: a member that has lost its disk regains its vote.
 //!
-//! A new disk, for whose node the others have another one recorded, replaces that one. It asks *every* other keeper to
-//! record it. It can vote once each of them has done so, durably, and has supplied its registers: the new disk takes
-//! over the highest ballots that any of them has promised, and accepted. Why that is enough:
+//! A new disk starts a rejoin when the other members have recorded a different disk for its node. The new disk asks *every* other member to
+//! record it. It can vote once each of those members has durably done so and has transferred its registers. For each register, the new disk
+//! adopts the highest promised ballot and the highest accepted ballot of any member. That is sufficient for 2 reasons:
 //!
-//! * An acceptance of the lost disk matters only if its proposer counted it, before it recorded the new disk. The
-//!   proposer had durably accepted the same state before it sent it, and supplies it. If the proposer itself was the
-//!   lost disk, the others of its quorum supply it.
-//! * A promise of the lost disk was given to a proposer that has promised the same ballot itself, and supplies that,
-//!   too. If that proposer had not yet proposed, it never will at this ballot: a keeper that records a new disk begins
-//!   all its attempts anew. So it does no harm if the new disk takes over states that others accepted below that
-//!   ballot.
+//! * An acceptance of the lost disk matters only if the proposer counted it before recording the new disk. That proposer had durably
+//!   accepted the same state before sending it, and transfers the state. If the proposer was the lost disk itself, the other members of its
+//!   quorum transfer the state.
+//! * A promise of the lost disk went to a proposer that has promised the same ballot itself, and transfers that promise. If the proposer had
+//!   not proposed yet, it never will at that ballot, because a member that records a new disk restarts all its attempts. So the new disk can
+//!   safely adopt states that other members accepted below that ballot.
 //!
-//! Returns are numbered, like ballots: of two disks that claim one node, at most one is recorded by all others under
-//! the same number. And all keepers that supply a disk must have recorded each other's disks: one that was itself
-//! replaced without knowing it would supply outdated registers.
+//! Rejoins are numbered, like ballots: if two disks claim one node, at most one is recorded by all other members under the same number.
+//! All members that transfer state must also agree on each other's disks. A member that was replaced without knowing it would transfer
+//! outdated registers.
 //!
-//! A returning keeper supplies no other: if two have lost their disks at the same time, neither can return.
+//! A rejoining member transfers no state. If two members lose their disks at the same time, neither can rejoin.
 
 use std::collections::BTreeMap;
 
@@ -29,12 +28,12 @@ use super::admission::Stage;
 use super::messages::cell_bytes;
 use super::{Body, Message, Registers};
 
-/// How much another keeper has supplied.
+/// The progress of the state transfer from one other member.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Supplied {
-    /// The disks that it has recorded for the keepers, itself included.
+    /// The store ids that the sender has recorded for the members, including its own.
     keepers: Vec<(NodeId, StoreId)>,
-    /// The keys before this one have arrived.
+    /// The first key that has not arrived yet.
     next: Bytes,
     done: bool,
 }
@@ -44,7 +43,7 @@ impl Supplied {
         self.done
     }
 
-    /// The first missing key.
+    /// Returns the first key to request.
     pub(super) fn next(supplied: Option<&Self>) -> Bytes {
         supplied.map(|supplied| supplied.next.clone()).unwrap_or_default()
     }
@@ -54,11 +53,11 @@ impl Supplied {
     }
 }
 
-/// The most bytes of cells in one message.
+/// Size in bytes at which a state transfer message takes no more cells.
 const SUPPLY_BYTES_MAX: usize = 256 << 10;
 
 impl Registers {
-    /// Asks to replace a lost disk, with a higher number than the newest return that others know of.
+    /// Starts a rejoin with a sequence number above `newest`, the newest rejoin that the other members know of.
     pub(super) fn begin_return(&mut self, newest: u64, effects: &mut Effects<Message>) {
         self.admission.stage = Stage::Returning(BTreeMap::new());
         self.admission.number = newest.saturating_add(1);
@@ -67,7 +66,7 @@ impl Registers {
         self.seek_admission(effects);
     }
 
-    /// A new disk asks to replace a lost one, and for this keeper's registers from that key on.
+    /// Handles a new disk's request to replace a lost disk, and sends this member's registers from `key` on.
     pub(super) fn on_return(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -95,7 +94,7 @@ impl Registers {
         effects.send(from, After::Durable(effects.newest_write()), Message { key, ballot, body });
     }
 
-    /// Records another disk for a keeper.
+    /// Restarts all attempts and raises a warning, after a new disk was recorded for a member.
     fn record_return(
         &mut self,
         (keeper, store): (NodeId, StoreId),
@@ -111,7 +110,7 @@ impl Registers {
         ));
     }
 
-    /// The next part of this keeper's registers.
+    /// Returns the registers for one state transfer message, starting at `key`.
     fn cells_from(&self, key: &Bytes) -> Vec<(Bytes, Cell)> {
         let mut bytes = 0;
         let fits = |(key, cell): &(&Bytes, &Cell)| {
@@ -123,7 +122,7 @@ impl Registers {
         cells.map(|(key, cell)| (key.clone(), cell.clone())).collect()
     }
 
-    /// Another keeper has recorded this disk, and supplies its registers from that key on: none, if that was all.
+    /// Merges one state transfer message, which starts at `key`. Empty `cells` end the transfer from that member.
     pub(super) fn on_supply(
         &mut self,
         from: NodeId,
@@ -140,7 +139,7 @@ impl Registers {
         let before = supplies.len();
         supplies.retain(|_, supplied| !supplied.keepers().any(differs));
         if supplies.len() < before {
-            supplies.remove(&from); // one of them was replaced: both are asked again
+            supplies.remove(&from); // one of the senders was replaced, so both are asked again
             return;
         }
         let supplied = supplies.entry(from).or_default();

@@ -1,21 +1,20 @@
-//! [`State`]: what a register holds, and the [`Change`]s that can be made to it.
+//! [`State`]: the contents of a register, and the [`Change`]s that can be applied to it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Membership, MessageError, NodeId, Wire, wire};
 
-/// Identifies one change in all its repetitions. Drawn by the client that requests it, and never used for another.
+/// The idempotency key of a change. The client draws it at random, reuses it for retries, and never uses it for another change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ChangeId(pub u128);
 
-/// What a register holds.
+/// The contents of a register.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct State {
-    /// Counts the changes that took effect; 0 for a register that was never written.
+    /// Number of changes that took effect. 0 for a register that was never written.
     pub version: u64,
     /// The value; `None` before the first write and after a deletion.
     pub value: Option<Bytes>,
-    /// The newest changes that took effect, oldest first, and the newest of each keeper: a repeated change is recognised
-    /// among them.
+    /// The newest changes that took effect, and the newest change of each member, oldest first. Used to deduplicate retries.
     recent: Vec<Recent>,
 }
 
@@ -23,42 +22,42 @@ pub struct State {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Recent {
     id: ChangeId,
-    /// The version it made.
+    /// The version that the change produced.
     version: u64,
-    /// The keeper that proposed it.
+    /// The member that proposed the change.
     by: NodeId,
 }
 
-/// A repetition is recognised until so many other changes have taken effect; and by the keeper that proposed the
-/// change, until it proposes another one.
+/// Number of later changes after which a retry may no longer be recognised. The member that proposed a change still recognises a retry
+/// until that member proposes another change.
 pub const RECENT_CHANGES_MAX: usize = 16;
 
-/// It is no longer known whether a repeated change took effect: the change that made its version is not remembered.
+/// The outcome of a retried change is unknown, because the change that produced its target version is no longer recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Forgotten;
 
-/// What can be done to a register (Rystsov 2018, "CASPaxos", section 2.2).
+/// An operation on a register (Rystsov 2018, "CASPaxos", section 2.2).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Change {
-    /// Nothing: to read it.
+    /// Reads the register without changing it.
     Read,
-    /// Writes the value unless one was ever written: the value of a write-once register.
+    /// Writes the value if the register was never written. This implements a write-once register.
     Init(Bytes),
     /// Writes the value.
     Put(Bytes),
-    /// Writes the value if the register is at this version.
+    /// Writes the value if the register has the expected version.
     CompareAndSet {
-        /// The version it must be at; 0 for never written.
+        /// The expected version. 0 means that the register was never written.
         version: u64,
         /// The value to write.
         value: Bytes,
     },
-    /// Removes the value. The version continues to count.
+    /// Removes the value. The version is not reset.
     Delete,
 }
 
 impl Change {
-    /// The only version that it can make, if there is only one.
+    /// Returns the version that this change produces if it succeeds, or `None` if the change does not determine the version.
     const fn makes(&self) -> Option<u64> {
         match self {
             Self::Init(_) => Some(1),
@@ -68,20 +67,20 @@ impl Change {
     }
 }
 
-/// The outcome of a change.
+/// The response to a [`Change`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Answer {
-    /// Whether it took effect, now or in an earlier attempt under the same [`ChangeId`]. Never for a read.
+    /// True if the change took effect, now or in an earlier attempt under the same [`ChangeId`]. Always false for a read.
     pub changed: bool,
-    /// The version it made; or, if it did not take effect, the version found.
+    /// The version that the change produced, or the current version if the change did not take effect.
     pub version: u64,
-    /// The value as it is now.
+    /// The current value.
     pub value: Option<Bytes>,
 }
 
 impl State {
-    /// Applies a change that a keeper proposes. Returns the new state, and the answer to the client. A change that took
-    /// effect before has no effect again; if it was requested `again`, its first outcome may be forgotten.
+    /// Applies a change that member `by` proposes, and returns the new state and the response. A change that already took effect is not
+    /// applied again. Fails if the change is a retry (`again`) whose first outcome is no longer recorded.
     pub(super) fn apply(
         mut self,
         change: &Change,
@@ -114,8 +113,8 @@ impl State {
         Ok((self, answer))
     }
 
-    /// A keeper carries out the changes of a register one after the other. So remembering the newest one of each is
-    /// enough for a keeper to recognise its own change if another keeper has finished it.
+    /// Records a change for deduplication. A member executes the changes of a register one at a time. So keeping each member's newest change
+    /// is enough for a member to recognise its own change after another member has finished it.
     fn remember(&mut self, change: Recent) {
         self.recent.push(change);
         if self.recent.len() > RECENT_CHANGES_MAX {
@@ -127,7 +126,7 @@ impl State {
         }
     }
 
-    /// Whether there was such a version, and the change that made it is not remembered.
+    /// Returns true if `version` existed, but the change that produced it is no longer recorded.
     fn has_forgotten(&self, version: u64) -> bool {
         version <= self.version && self.recent.iter().all(|known| known.version != version)
     }

@@ -1,5 +1,5 @@
-//! The acceptor's part: how it answers proposers (Lamport 2001, section 2.2, P1a). One promise covers all slots, as in Multi-Paxos: it
-//! forbids more than a promise per slot would, and is a single number.
+//! The acceptor's message handlers (Lamport 2001, section 2.2, P1a). One promise covers all slots, as in Multi-Paxos. That is stricter than
+//! a promise per slot, and needs only one number.
 
 use consensus_api::{After, Effects, Entry, EntryKind, Generation, Index, NodeId};
 
@@ -7,10 +7,10 @@ use super::{Body, Message, Paxos};
 use crate::log::Ballots as _;
 
 impl Paxos {
-    /// Phase 1: a proposer asks for a promise, and for what was accepted in a slot.
+    /// Handles a phase 1 request for a promise and for the ballot accepted in `slot`.
     ///
-    /// If the slot is known to be chosen, the proposer has to learn it first, and gets no promise. The promise is durable before it is
-    /// sent. The reported value need not be: if this member loses it in a crash, it has not acknowledged it.
+    /// If the slot is known to be chosen, the proposer gets no promise and has to learn the slot first. The promise is durable before it is
+    /// sent. The reported value need not be durable, because this member has not acknowledged a value that a crash could lose.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -34,7 +34,7 @@ impl Paxos {
         effects.send(from, after, self.message(ballot, body));
     }
 
-    /// Phase 2: accepts what a proposer proposes in a slot, independently of the slots below and above.
+    /// Handles a phase 2 request. The slot is accepted independently of lower and higher slots.
     pub(super) fn on_accept(
         &mut self,
         from: NodeId,
@@ -44,7 +44,7 @@ impl Paxos {
     ) {
         let [entry] = entries else { return };
         if ballot.node != from || entry.generation != ballot || !is_placed(entry) {
-            return; // read from the proposer's log before it proposed there: counts as lost
+            return; // read from the proposer's log before the proposer proposed in this slot; treat as lost
         }
         let slot = entry.index;
         if slot <= self.commit {
@@ -61,7 +61,7 @@ impl Paxos {
         effects.send(from, After::Durable(effects.newest_write()), self.message(ballot, body));
     }
 
-    /// Puts a value into its slot, and remembers its proposal id.
+    /// Writes a value into its slot, and records its proposal id.
     pub(super) fn accept(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         if entry.index > self.commit {
             self.names.insert(entry.index, entry.proposal);
@@ -69,7 +69,7 @@ impl Paxos {
         self.log.put(self.timers.now, entry, effects);
     }
 
-    /// Promises a ballot for all slots, if it is a new one. An attempt of this member at a lower ballot ends, and its own ballot is lost.
+    /// Promises `ballot` for all slots if it is above the current promise. This member then gives up its own attempt and ballot.
     pub(super) fn promise(&mut self, ballot: Generation, effects: &mut Effects<Message>) {
         if ballot <= self.acceptor.promised() {
             return;
@@ -87,7 +87,7 @@ impl Paxos {
     }
 }
 
-/// Whether a correct member could have proposed this entry. Memberships do not change on this engine.
+/// Returns true if a correct member could have proposed `entry`. This engine never proposes memberships.
 pub(super) fn is_placed(entry: &Entry) -> bool {
     entry.index > Index::ZERO && entry.index.0 < u64::MAX && entry.kind != EntryKind::Membership
 }

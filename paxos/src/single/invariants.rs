@@ -1,5 +1,5 @@
-//! The invariants of the leaderless log as asserts, in three forms: of one state, of one step, of a whole cluster. An
-//! engine knows the ballots in its log, not the values; the simulator checks that equal ballots mean equal values.
+//! The invariants of leaderless Paxos, as assertions on a state, on a step and on a whole cluster. Each check returns the number of assertions
+//! evaluated. An engine knows the ballots in its log but not the values; the simulator checks that equal ballots mean equal values.
 
 use consensus_api::{Index, Invariants};
 
@@ -17,7 +17,7 @@ impl Paxos {
     }
 }
 
-/// Panics unless this state on its own is sound.
+/// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &Paxos) -> u64 {
     let mut laws = Invariants::default();
     let (log, promised) = (&paxos.log, paxos.acceptor.promised());
@@ -76,7 +76,7 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Invariants) {
     }
 }
 
-/// Panics unless `after` may follow `before` in one step.
+/// Panics if a single step must not lead from `before` to `after`.
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     let mut laws = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut laws);
@@ -95,7 +95,7 @@ pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     laws.0
 }
 
-/// Panics unless these states of one cluster's members may exist together.
+/// Panics if these members of one cluster must not be in these states at the same time.
 pub(super) fn check_cluster(members: &[&Paxos]) -> u64 {
     let mut laws = Invariants::default();
     for (at, one) in members.iter().enumerate() {
@@ -134,7 +134,7 @@ fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Invariants) {
     laws.hold(theirs.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
-/// No member proposes in a slot before all below are chosen: so a quorum holds every slot below one with a value.
+/// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a slot before all lower slots are chosen.
 fn check_order(members: &[&Paxos], laws: &mut Invariants) {
     let last = members.iter().map(|member| member.log.last()).max().unwrap_or_default();
     let Some(touched) = members.iter().find(|member| member.log.last() == last) else { return };

@@ -1,5 +1,4 @@
-//! The learner's part: it learns what is chosen from the proposer or any member that knows, and answers members that
-//! ask.
+//! The learner: finds out which slots are chosen, from the proposer or from any other member, and requests missing entries.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
@@ -9,9 +8,8 @@ use super::{Body, Message, Paxos, Won};
 use crate::log::{Ballots as _, are_chosen};
 
 impl Paxos {
-    /// A proposer reports that a quorum has accepted what its ballot proposed in these slots. A member that holds a
-    /// value of this ballot there, or of a higher one, holds what was chosen: every later ballot proposes the same
-    /// value (Lamport 2001, section 2.2, P2b).
+    /// Handles a proposer's announcement that a quorum has accepted the proposals of `ballot` in the slots `won`. A slot that holds a value of
+    /// `ballot` or higher holds the chosen value, because every later ballot proposes that value (Lamport 2001, section 2.2, P2b).
     pub(super) fn on_chosen(
         &mut self,
         from: NodeId,
@@ -31,8 +29,8 @@ impl Paxos {
         self.hear_commit(from, won.last, effects);
     }
 
-    /// Another member reports that everything up to `commit` is chosen. This member asks at once if it is to propose in
-    /// the first open slot; otherwise it waits for the entries on their way.
+    /// Handles the commit index that another member has reported. A member with a pending proposal, attempt or read requests missing entries
+    /// at once. Any other member waits for the entries in flight.
     pub(super) fn hear_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
         self.learner.hear(from, commit);
         let waits = self.wanted.is_some() || self.attempt.is_some() || !self.reads.is_empty();
@@ -49,8 +47,8 @@ impl Paxos {
         }
     }
 
-    /// These entries are chosen. Taken as far as they continue the chosen prefix; they come with a ballot at or above
-    /// the one at which they were chosen.
+    /// Stores chosen entries, as far as they extend the commit index without a gap. `ballot` is at or above the ballot at which the entries
+    /// were chosen.
     pub(super) fn on_learn(
         &mut self,
         from: NodeId,
@@ -70,7 +68,7 @@ impl Paxos {
             }
             self.names.insert(entry.index, entry.proposal);
             if self.log.ballot_at(entry.index).is_none_or(|held| held < ballot) {
-                self.promise(ballot, effects); // storing a value of a ballot promises that ballot
+                self.promise(ballot, effects); // storing a value promises its ballot
                 self.accept(entry.clone(), effects);
             }
             self.commit_upto(entry.index, effects);
@@ -79,8 +77,8 @@ impl Paxos {
         self.ask(source, effects);
     }
 
-    /// Everything up to `index` is chosen, and in the log or in a snapshot. If this member's own proposal is among it,
-    /// it is done. Until then it is proposed in no other slot, because another proposer may have adopted it.
+    /// Advances the commit index. All slots up to `index` must be chosen, and be in the log or in a snapshot. This member's own proposal
+    /// completes if it is among those slots. It moves to a later slot only now, because another proposer may have adopted it.
     pub(super) fn commit_upto(&mut self, index: Index, effects: &mut Effects<Message>) {
         if index <= self.commit {
             return;
@@ -97,21 +95,21 @@ impl Paxos {
         effects.commit(index);
         if self.attempt.as_ref().is_some_and(|attempt| attempt.slot <= index) {
             self.attempt = None;
-            self.timers.begun = None; // other members have decided it, so it does not show how long this one takes
+            self.timers.begun = None; // another member decided the slot, so this is no sample of this ballot's latency
         }
         self.timers.finish = consensus_api::Time::MAX;
     }
 
-    /// Sends this member's chosen prefix.
+    /// Sends this member's commit index to member `to`.
     pub(super) fn send_status(&self, to: NodeId, effects: &mut Effects<Message>) {
         let body = Body::Status { commit: self.commit };
         effects.send(to, After::Now, self.message(super::NO_BALLOT, body));
     }
 
-    /// Sends the chosen prefix to all members, and asks for chosen entries that were lost on their way.
+    /// Sends the commit index to all members, and requests chosen entries that were lost in transit.
     pub(super) fn exchange_status(&mut self, effects: &mut Effects<Message>) {
         self.timers.status_at = self.timers.now + self.timers.timing.heartbeat;
-        self.learner.asked = false; // the member asked may be gone
+        self.learner.asked = false; // the member that was asked may be down
         let source = self.learner.catch_up(self.commit);
         self.ask(source, effects);
         for member in self.others() {

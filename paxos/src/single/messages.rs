@@ -5,106 +5,106 @@ use consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as
 
 use crate::quorum::Quorums;
 
-/// Numbers the polls that a member's reads wait for, within one incarnation. An answer repeats the number.
+/// The id of a quorum read, unique within one incarnation of the reader. The response repeats the id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PollRound(pub u64);
 
-/// Slots in which a quorum has accepted the values of one ballot, as its proposer has seen, `first ..= last`; none while `last` is zero.
+/// The slots `first..=last` in which a proposer has seen a quorum accept its ballot's values. Empty if `last` is zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Won {
-    /// The first of them.
+    /// The first chosen slot.
     pub first: Index,
-    /// The last of them.
+    /// The last chosen slot.
     pub last: Index,
 }
 
-/// A message from one member to another.
+/// A leaderless Paxos message from one member to another.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
-    /// The ballot that it belongs to; zero if it belongs to none.
+    /// The ballot of the message. Zero if the message belongs to no ballot.
     pub ballot: Generation,
-    /// The sender's quorum sizes. Members with others ignore the message.
+    /// The sender's quorum sizes. A member with different sizes ignores the message.
     pub quorums: Quorums,
-    /// The content.
+    /// The kind of message and its fields.
     pub body: Body,
 }
 
-/// The kinds of message.
+/// The kinds of leaderless Paxos message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Body {
-    /// Phase 1: promise this ballot, and report what was accepted in this slot.
+    /// Phase 1 request: asks for a promise, and for the ballot accepted in one slot.
     Prepare {
-        /// The slot.
+        /// The slot to report.
         slot: Index,
     },
-    /// Answers [`Prepare`](Self::Prepare): the ballot is promised, durably, for every slot that is not known to be chosen.
+    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for every slot that is not known to be chosen.
     Promise {
-        /// As in the message answered.
+        /// The slot of the request.
         slot: Index,
-        /// The ballot at which a value was accepted in that slot; zero if none was.
+        /// The ballot at which the sender accepted a value in `slot`, or zero.
         accepted: Generation,
-        /// The highest slot in which anything was accepted.
+        /// The highest slot in which the sender has accepted a value.
         last: Index,
     },
-    /// A higher ballot has been promised.
+    /// Rejects a request, because the sender has promised a higher ballot.
     Nack {
-        /// That ballot.
+        /// The ballot that the sender has promised.
         promised: Generation,
     },
-    /// Asks for the value that was accepted in this slot at this ballot.
+    /// Requests an accepted value that a promise has reported.
     Fetch {
-        /// The slot.
+        /// The slot of the value.
         slot: Index,
-        /// The ballot.
+        /// The ballot at which the value was accepted.
         accepted: Generation,
     },
-    /// Answers [`Fetch`](Self::Fetch): it is the entry beside this message.
+    /// Response to [`Fetch`](Self::Fetch). The value is the attached entry.
     Value {
-        /// As in the message answered.
+        /// The slot of the request.
         slot: Index,
     },
-    /// Phase 2: accept the entry beside this message.
+    /// Phase 2 request: asks the receiver to accept the attached entry.
     Accept {
-        /// The slots in which this ballot's values were chosen before.
+        /// The slots in which this ballot's earlier proposals were chosen.
         won: Won,
     },
-    /// Answers [`Accept`](Self::Accept): the slot durably holds what this ballot proposed in it.
+    /// Phase 2 response to [`Accept`](Self::Accept): the slot durably holds this ballot's proposal.
     Accepted {
-        /// The slot.
+        /// The accepted slot.
         slot: Index,
     },
-    /// A quorum has accepted what this ballot proposed in these slots.
+    /// Announces that a quorum has accepted this ballot's proposals.
     Chosen {
-        /// The slots.
+        /// The chosen slots.
         won: Won,
     },
-    /// Asks how far slots have been accepted, for a read.
+    /// Quorum read request: asks for the highest accepted slot.
     Poll {
-        /// The number of the poll.
+        /// The id of the quorum read.
         round: PollRound,
     },
-    /// Answers [`Poll`](Self::Poll).
+    /// Quorum read response to [`Poll`](Self::Poll).
     Polled {
-        /// As in the message answered.
+        /// The id from the request.
         round: PollRound,
-        /// The highest slot in which anything was accepted, or is known to be chosen.
+        /// The highest slot that the sender has accepted or knows to be chosen.
         last: Index,
-        /// Everything up to here is chosen, as far as the sender knows.
+        /// The sender's commit index.
         commit: Index,
     },
-    /// The sender's chosen prefix.
+    /// Announces the sender's commit index.
     Status {
-        /// Everything up to here.
+        /// The sender's commit index.
         commit: Index,
     },
-    /// Asks for chosen entries.
+    /// Catch-up request for chosen entries.
     Ask {
-        /// The first one wanted.
+        /// The first requested slot.
         from: Index,
     },
-    /// Answers [`Ask`](Self::Ask): the entries beside it are chosen. Its ballot is theirs.
+    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message carries the ballot of the entries.
     Learn {
-        /// Everything up to here is chosen.
+        /// The sender's commit index.
         commit: Index,
     },
 }

@@ -1,5 +1,5 @@
-//! [`Paxos`]: a log without a leader. Each slot is an instance of single-decree Paxos, and any member proposes in the
-//! first one that it does not know to be chosen. See the [crate's page](crate#single-decree-paxos-in-a-page).
+//! [`Paxos`]: a log without a leader. Each slot is an instance of single-decree Paxos, and any member proposes in the first slot that it does
+//! not know to be chosen. The [crate documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
 
 mod acceptor;
 mod invariants;
@@ -34,7 +34,7 @@ use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::{Mismatched, QuorumConfig};
 
-/// The leaderless Paxos engine. See the [crate's page](crate#single-decree-paxos-in-a-page).
+/// The leaderless Paxos engine. The [crate documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
 #[derive(Clone, Debug)]
 pub struct Paxos {
     node: NodeId,
@@ -43,31 +43,31 @@ pub struct Paxos {
     limits: FlowLimits,
 
     acceptor: Acceptor,
-    /// Members with other settings than this one.
+    /// Voters whose quorum sizes differ from this member's.
     mismatched: Mismatched,
     log: TrackedLog,
-    /// Everything up to here is chosen, and the slots that are not compacted hold what is.
+    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are compacted.
     commit: Index,
     applied: Index,
-    /// The proposal ids of the values in the open slots, as far as they were accepted in this incarnation.
+    /// The proposal ids of the values that this incarnation has accepted above the commit index.
     names: BTreeMap<Index, ProposalId>,
     learner: Learner,
 
-    /// This member's own proposal, until it is learnt to be chosen.
+    /// This member's own proposal, until the member learns that it is chosen.
     wanted: Option<Entry>,
     attempt: Option<Attempt>,
     held: Option<Held>,
-    /// The newest ballot of this member at which values were chosen, and the slots.
+    /// This member's newest ballot that got values chosen, and the slots of those values.
     won: (Generation, Won),
     reads: Reads,
-    /// Entries to send. A proposer requests, at its ballot, the value that was accepted in a slot at another one.
+    /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot at which the value was accepted.
     supplies: Supplies<(Generation, Index, Generation)>,
-    /// When the last message of each other member came.
+    /// Arrival time of the last message from each other member.
     contacts: BTreeMap<NodeId, UnhashedTime>,
     timers: Timers,
 }
 
-/// The ballot of messages and values that belong to none.
+/// The placeholder for messages and values that belong to no ballot.
 const NO_BALLOT: Generation = Generation::ZERO;
 
 impl Engine for Paxos {
@@ -101,13 +101,13 @@ impl Engine for Paxos {
                 self.applied = self.applied.max(index);
             }
             Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.supplies.sent(sent.to)),
-            Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests it again, if it is still needed
+            Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests the range again if it is still needed
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
                 self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
-            // Lost messages are repeated, a member that lacks entries asks again, and the disks of the initial members are recorded.
+            // No action: lost messages are retransmitted, a lagging member asks again, and the initial members' disks are already recorded.
             Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::StoreMet { .. } | Event::Lull => {}
             Event::Tick => self.on_tick(effects),
         }
@@ -128,14 +128,14 @@ impl Engine for Paxos {
             Body::Prepare { .. } => {
                 self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == message.ballot)
             }
-            // Once a higher ballot is promised, its proposer relies on the answer that it got then.
+            // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
             Body::Promise { .. } | Body::Accepted { .. } => message.ballot == self.acceptor.promised(),
             _ => true,
         }
     }
 
-    /// One proposal at a time, and none if no quorum is reachable or the disk hangs: then the proposal certainly does not happen. Otherwise
-    /// its outcome would be unknown.
+    /// Accepts one proposal at a time, and none while no quorum is reachable or the disk hangs. A rejected proposal certainly has no effect,
+    /// whereas the outcome of an accepted proposal would be unknown.
     fn takes_proposals(&self) -> bool {
         let patience = self.timers.timing.election_timeout_min;
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
@@ -182,12 +182,12 @@ impl Engine for Paxos {
 }
 
 impl Paxos {
-    /// The ballot at which this member last accepted a value in the slot, if it did and the slot is not compacted.
+    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the slot is empty or compacted.
     pub fn accepted_at(&self, slot: Index) -> Option<Generation> {
         self.log.ballot_at(slot)
     }
 
-    /// The highest ballot this member has promised.
+    /// Returns the highest ballot that this member has promised.
     pub fn promised(&self) -> Generation {
         self.acceptor.promised()
     }
@@ -204,7 +204,7 @@ impl Paxos {
         if !self.membership.contains(from) || (from == self.node && !own_value) {
             return;
         }
-        // A member with other settings gets no answer, and its messages are ignored: so it never writes them to disk.
+        // Ignore a member with different settings. It gets no response, so it never persists those settings.
         let theirs = QuorumConfig { quorums: message.quorums, ..self.acceptor.sizes() };
         match self.mismatched.meet((from, theirs), self.acceptor.sizes(), &self.membership) {
             Ok(true) => {}
@@ -254,7 +254,7 @@ impl Paxos {
         }
     }
 
-    /// This peer is reachable again: messages that it missed are repeated at once.
+    /// Sends the commit index to a reconnected peer, and retransmits the current attempt's messages at once.
     fn on_connected(&mut self, peer: NodeId, effects: &mut Effects<Message>) {
         if self.membership.contains(peer) && peer != self.node {
             self.send_status(peer, effects);
@@ -266,12 +266,12 @@ impl Paxos {
         Message { ballot, quorums: self.quorums, body }
     }
 
-    /// All other members.
+    /// Returns all members except this member.
     fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.membership.members().filter(|member| *member != self.node)
     }
 
-    /// All other voters.
+    /// Returns all voters except this member.
     fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.others().filter(|member| self.membership.is_voter(*member))
     }
@@ -281,7 +281,7 @@ fn refuse(proposal: ProposalId, what: &'static str, effects: &mut Effects<Messag
     effects.proposals.push((proposal, Outcome::Refused(Refusal::Unsupported(what))));
 }
 
-/// A fingerprint of the protocol's state: without times and random numbers.
+/// Hashes the protocol state for model checking, without times and random numbers.
 impl Hash for Paxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { node, membership, quorums, acceptor, mismatched, log, commit, applied, names, .. } = self;

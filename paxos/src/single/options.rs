@@ -1,17 +1,16 @@
-//! [`PaxosConfig`]: the options of this engine alone.
+//! [`PaxosConfig`]: the options that are specific to leaderless Paxos.
 
 use consensus_api::options;
 
 options! {
-    /// What can be set for Paxos beyond what all engines share.
+    /// Configuration of [`Paxos`](crate::Paxos), in addition to the options that all engines share.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PaxosConfig {
-        /// How many voters must promise before a value is proposed, or answer before a read is (a majority at least). A
-        /// majority by default. Together with [`phase_2_quorum`](Self#structfield.phase_2_quorum) it must exceed the
-        /// number of voters. It must be the same on all members, and can never change: a member with another one stops
-        /// with an error.
+        /// Number of voters that must promise before a value is proposed, or respond to a read (a read needs at least a majority). A majority
+        /// by default. The sum with [`phase_2_quorum`](Self#structfield.phase_2_quorum) must exceed the number of voters. The value must be
+        /// the same on all members and can never change: a member with a different value stops with an error.
         phase_1_quorum: Option<usize> = [None] in [1 ..= 65_535],
-        /// How many voters must accept before a value is chosen. A majority by default. The same on all members, too.
+        /// Number of voters that must accept a value before it is chosen. A majority by default. The value must be the same on all members.
         phase_2_quorum: Option<usize> = [None] in [1 ..= 65_535],
     }
 }

@@ -1,7 +1,7 @@
-//! The proposer's part: it gets a value chosen in the first open slot (Lamport 2001, section 2.2, P2c; section 2.4).
+//! The proposer, which gets a value chosen in the first open slot (Lamport 2001, section 2.2, P2c; section 2.4).
 //!
-//! A member proposes in a slot only once it knows that all below are chosen. So no value is accepted above an open slot, each member has
-//! one attempt under way, and its values are chosen in the order in which it got them.
+//! A member proposes in a slot only when it knows that all lower slots are chosen. So no value is accepted above an open slot, each member
+//! has at most one attempt in progress, and a member's values are chosen in the order in which the member received them.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -22,28 +22,28 @@ pub(super) struct Attempt {
     pub(super) stage: Stage,
 }
 
-/// How far an attempt has come.
+/// The stage of an attempt.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum Stage {
-    /// Phase 1: promises of others are counted. This member's own counts once it is durable.
+    /// Phase 1, with the promises of other members. This member's own promise counts once it is durable.
     Preparing(Vec<Promised>),
-    /// A quorum has promised, and a member of it has accepted a value before, which is fetched.
+    /// A quorum has promised, and the proposer is fetching a value that a member of the quorum had accepted.
     Fetching(Fetching),
-    /// Phase 2.
+    /// Phase 2: the proposer is collecting acceptances.
     Accepting(Accepting),
 }
 
-/// A promise, and what came with it.
+/// A voter's phase 1 response.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct Promised {
     pub(super) voter: NodeId,
-    /// The ballot at which it has accepted a value in the slot; zero for none.
+    /// The ballot at which the voter accepted a value in the slot, or zero.
     pub(super) accepted: Generation,
-    /// The highest slot in which it has accepted anything.
+    /// The highest slot in which the voter has accepted a value.
     pub(super) last: Index,
 }
 
-/// The value to fetch.
+/// A request for the value that member `from` accepted at ballot `accepted`.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct Fetching {
     pub(super) from: NodeId,
@@ -56,24 +56,24 @@ pub(super) struct Fetching {
 pub(super) struct Accepting {
     pub(super) proposal: ProposalId,
     pub(super) acks: Vec<NodeId>,
-    /// The write of this member's own acceptance, until it is durable.
+    /// The write of this member's own acceptance. `None` once that write is durable.
     pub(super) writing: Option<WriteSeq>,
 }
 
-/// A ballot that a quorum has promised for all slots. As long as there is no higher one, it needs no phase 1 in slots where that quorum had
-/// accepted nothing.
+/// A ballot of this member that a quorum has promised for all slots. Until a higher ballot appears, the member skips phase 1 in slots where
+/// that quorum had accepted nothing.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct Held {
     pub(super) ballot: Generation,
-    /// From here on, no member of that quorum had accepted a value.
+    /// The first slot from which on no member of the quorum had accepted a value.
     pub(super) free_from: Index,
 }
 
-/// After so many requests without an answer the value is not waited for.
+/// Number of fetch requests without a response after which the proposer abandons the attempt.
 const FETCHES_MAX: u32 = 2;
 
 impl Paxos {
-    /// Takes a value, to get it chosen in any slot. Commands that come meanwhile gather in the node.
+    /// Accepts a value to get chosen in some slot. The node batches the commands that arrive meanwhile.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         let outcome = if entry.kind == EntryKind::Membership {
@@ -87,7 +87,7 @@ impl Paxos {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// When the next attempt is to begin; `None` while one is under way, or none is needed.
+    /// Returns the start time of the next attempt, or `None` if an attempt is in progress or none is needed.
     pub(super) fn attempt_due(&self) -> Option<Time> {
         if self.attempt.is_some() {
             None
@@ -100,12 +100,12 @@ impl Paxos {
         }
     }
 
-    /// Whether any member has begun to propose above the chosen prefix.
+    /// Returns true if some member is known to have proposed above the commit index.
     fn is_left_open(&self) -> bool {
         self.log.last().max(self.reads.target()) > self.commit
     }
 
-    /// Begins an attempt in the first open slot, if one is due: with phase 1, unless this member already holds a promised ballot.
+    /// Starts an attempt in the first open slot, if an attempt is due. Skips phase 1 if this member's promised ballot covers the slot.
     pub(super) fn propose_if_due(&mut self, effects: &mut Effects<Message>) {
         if !self.is_left_open() {
             self.timers.finish = Time::MAX;
@@ -144,13 +144,13 @@ impl Paxos {
         self.attempt = Some(Attempt { ballot, slot, stage: Stage::Preparing(Vec::new()) });
     }
 
-    /// The value for a slot in which none was accepted: this member's own proposal, or a no-op.
+    /// Returns the value for an empty slot: this member's own proposal, or a no-op.
     fn own_value(&self) -> Entry {
         self.wanted.clone().unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
     }
 
-    /// Asks the voters that have not promised. A ballot is sent only once its owner's own promise is durable: so none is begun twice, even
-    /// after a crash (phxpaxos #145).
+    /// Sends `Prepare` to the voters that have not promised. The ballot is sent only once this member's own promise is durable, so no ballot
+    /// is started twice, even after a crash (phxpaxos #145).
     fn ask_for_promises(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt { ballot, slot, stage: Stage::Preparing(promises) }) = &self.attempt else { return };
         let message = self.message(*ballot, Body::Prepare { slot: *slot });
@@ -161,7 +161,7 @@ impl Paxos {
         self.count_promises(effects);
     }
 
-    /// A voter has promised this ballot.
+    /// Handles a voter's promise.
     pub(super) fn on_promise(
         &mut self,
         ballot: Generation,
@@ -171,7 +171,7 @@ impl Paxos {
     ) {
         let Some(attempt) = &mut self.attempt else { return };
         if attempt.ballot != ballot || attempt.slot != slot || promise.accepted >= ballot {
-            return; // of an earlier attempt
+            return; // for an earlier attempt
         }
         let Stage::Preparing(promises) = &mut attempt.stage else { return };
         if !promises.iter().any(|known| known.voter == promise.voter) {
@@ -180,8 +180,8 @@ impl Paxos {
         self.count_promises(effects);
     }
 
-    /// Once a quorum has promised: of the values it has accepted in this slot, the one of the highest ballot is proposed; if there is none,
-    /// this member's own. The highest *accepted* ballot counts (frankenpaxos' CASPaxos took the lowest).
+    /// Ends phase 1 once a quorum has promised. Proposes the reported value with the highest *accepted* ballot (frankenpaxos' CASPaxos took
+    /// the lowest), or this member's own value if none was reported.
     pub(super) fn count_promises(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt { ballot, slot, stage: Stage::Preparing(promises) }) = &self.attempt else { return };
         let (ballot, slot) = (*ballot, *slot);
@@ -214,7 +214,7 @@ impl Paxos {
         self.fetch(effects);
     }
 
-    /// Requests the value to propose. If this member has it, it is read from its own log.
+    /// Requests the value to propose. If this member holds the value, the node reads it from the local log.
     fn fetch(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt { ballot, slot, stage: Stage::Fetching(fetching) }) = &mut self.attempt else {
             return;
@@ -222,7 +222,7 @@ impl Paxos {
         fetching.tries += 1;
         let (ballot, slot, Fetching { from, accepted, tries }) = (*ballot, *slot, *fetching);
         if tries > FETCHES_MAX {
-            // The member that had it does not answer. The others may decide without it, which takes another phase 1 at a new ballot.
+            // The value's holder does not respond. The other members may decide without it, which needs phase 1 at a new ballot.
             self.attempt = None;
             self.held = None;
             self.back_off_for(from);
@@ -233,7 +233,7 @@ impl Paxos {
         }
     }
 
-    /// The requested value has arrived.
+    /// Proposes the value that a fetch request has returned.
     pub(super) fn on_value(&mut self, ballot: Generation, entries: &[Entry], effects: &mut Effects<Message>) {
         let Some(Attempt { slot, stage: Stage::Fetching(fetching), .. }) =
             self.attempt.as_ref().filter(|attempt| attempt.ballot == ballot)
@@ -246,8 +246,7 @@ impl Paxos {
         }
     }
 
-    /// Phase 2: proposes a value in the attempt's slot. This member is the first to accept it: it writes the value to its own disk while it
-    /// sends it to the others.
+    /// Starts phase 2 in the attempt's slot. This member accepts the value first, and writes it in parallel with replication.
     fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let Some(attempt) = &mut self.attempt else { return };
         (entry.generation, entry.index) = (attempt.ballot, attempt.slot);
@@ -260,13 +259,13 @@ impl Paxos {
         self.offer();
     }
 
-    /// The proposal is to be sent to all members, learners included.
+    /// Queues the proposal for all other members, including learners.
     fn offer(&mut self) {
         let others: Vec<NodeId> = self.others().collect();
         others.into_iter().for_each(|member| self.supplies.of(member).proposed = true);
     }
 
-    /// A voter has accepted what this ballot proposes in the slot, durably.
+    /// Records that a voter has durably accepted this ballot's proposal in `slot`.
     pub(super) fn on_accepted(
         &mut self,
         from: NodeId,
@@ -285,7 +284,7 @@ impl Paxos {
         self.count_acceptances(effects);
     }
 
-    /// This member's writes are durable: its own promise and acceptance count.
+    /// Counts this member's own promise and acceptance, once the writes up to `seq` are durable.
     pub(super) fn on_own_durable(&mut self, seq: WriteSeq, effects: &mut Effects<Message>) {
         self.count_promises(effects);
         let node = self.node;
@@ -297,7 +296,7 @@ impl Paxos {
         }
     }
 
-    /// A value is chosen once a quorum has accepted it, all at this ballot. The proposer announces it to all members.
+    /// Commits the slot and announces it to all members, once a quorum has accepted the value at this ballot.
     fn count_acceptances(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt { ballot, slot, stage: Stage::Accepting(accepting) }) = &self.attempt else {
             return;
@@ -311,7 +310,7 @@ impl Paxos {
         self.won = (ballot, Won { first, last: slot });
         self.timers.succeeded();
         self.commit_upto(slot, effects);
-        // Slots that this member, before a restart, or another one left open above are finished at once, not one slot per timeout.
+        // Finish higher slots that an earlier incarnation or another member left open at once, instead of one slot per timeout.
         self.timers.finish = self.timers.now;
         let message = self.message(ballot, Body::Chosen { won: self.won.1 });
         for member in self.others() {
@@ -319,13 +318,13 @@ impl Paxos {
         }
     }
 
-    /// The slots in which this ballot's values were chosen so far.
+    /// Returns the slots in which the values of `ballot` were chosen so far.
     pub(super) fn won_at(&self, ballot: Generation) -> Won {
         if self.won.0 == ballot { self.won.1 } else { Won::default() }
     }
 
-    /// Another member has promised a higher ballot: this attempt is over. The next one begins after a random wait, with a ballot above that
-    /// one, and with phase 1.
+    /// Ends the attempt because another member has promised a higher ballot. After a backoff, the next attempt starts phase 1 with a ballot
+    /// above that promise.
     pub(super) fn on_nack(
         &mut self,
         ballot: Generation,
@@ -345,7 +344,7 @@ impl Paxos {
         }
     }
 
-    /// Repeats the messages of the attempt, which may have been lost.
+    /// Retransmits the messages of the current attempt.
     pub(super) fn repeat_messages(&mut self, effects: &mut Effects<Message>) {
         self.timers.retry = self.timers.now + self.timers.timing.heartbeat;
         match self.attempt.as_ref().map(|attempt| &attempt.stage) {

@@ -1,11 +1,10 @@
-//! Linearizable reads without a leader and without writing: a quorum is asked for the highest slot in which each has
-//! accepted anything, and the read waits until everything up to the highest of these is chosen, and applied.
+//! Linearizable quorum reads, without a leader and without writing. The reader asks a quorum for each member's highest accepted slot. The
+//! read waits until all slots up to the maximum are chosen and applied.
 //!
-//! A write that was answered before the read began was accepted by a phase-2 quorum before. Every phase-1 quorum has a
-//! member in common with it, and that one names the write's slot or a higher one. (Charapko, Ailijiang, Demirbas 2019,
-//! "Linearizable Quorum Reads in Paxos".) The slots that the quorum names may still be open: then they are finished
-//! first, by their proposer or else by the reader, because another read may see their values as chosen
-//! (CASSANDRA-12126).
+//! A write that completed before the read began was accepted by a phase 2 quorum. Every phase 1 quorum shares a member with that quorum, and
+//! that member reports the write's slot or a higher slot (Charapko, Ailijiang, Demirbas 2019, "Linearizable Quorum Reads in Paxos"). The
+//! reported slots may still be open. Their proposer or the reader then finishes them first, because another read may see their values as
+//! chosen (CASSANDRA-12126).
 
 use std::hash::{Hash, Hasher};
 
@@ -15,22 +14,22 @@ use consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, Unhash
 use super::{Body, Message, Paxos, PollRound};
 use crate::quorum::Phase;
 
-/// The reads of one member.
+/// The pending reads of one member. A *poll* is one round of quorum read requests, shared by a batch of reads.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Reads {
-    /// How many polls there have been.
+    /// Number of polls started so far.
     polls: u64,
-    /// The number of the poll before the first: drawn at random for each incarnation, so that an answer to a poll of an
-    /// earlier one does not count (tsoracle #224).
+    /// The offset of all poll ids. It is random for each incarnation, so that a response to an earlier incarnation's poll does not count
+    /// (tsoracle #224).
     base: Base,
     polling: Option<Poll>,
-    /// Reads for the next poll.
+    /// Reads that wait for the next poll, with their arrival times.
     gathering: Vec<(ReadId, UnhashedTime)>,
-    /// Reads that wait until everything up to their slot is chosen.
+    /// Reads that wait until the commit index reaches their slot.
     waiting: Vec<(Index, ReadId, UnhashedTime)>,
 }
 
-/// A question to all voters, for all reads that had gathered.
+/// A poll in flight: its reads, the voters that have responded, and the highest slot reported.
 #[derive(Clone, Hash, Debug)]
 struct Poll {
     reads: Vec<(ReadId, UnhashedTime)>,
@@ -38,7 +37,7 @@ struct Poll {
     last: Index,
 }
 
-/// A random number. No part of the fingerprint.
+/// A random offset that is excluded from the state hash.
 #[derive(Clone, Copy, Debug)]
 struct Base(u64);
 
@@ -51,7 +50,7 @@ impl Reads {
         Self { polls: 0, base: Base(base), polling: None, gathering: Vec::new(), waiting: Vec::new() }
     }
 
-    /// The highest slot that a read waits for.
+    /// Returns the highest slot that a read waits for.
     pub(super) fn target(&self) -> Index {
         self.waiting.iter().map(|(slot, ..)| *slot).max().unwrap_or_default()
     }
@@ -64,7 +63,7 @@ impl Reads {
         PollRound(self.base.0.wrapping_add(self.polls))
     }
 
-    /// When the oldest read came.
+    /// Returns the arrival time of the oldest pending read.
     fn oldest(&self) -> Option<Time> {
         let polling = self.polling.iter().flat_map(|poll| &poll.reads);
         let asked = polling.chain(&self.gathering).map(|(_, since)| since.0);
@@ -73,13 +72,13 @@ impl Reads {
 }
 
 impl Paxos {
-    /// A linearizable read.
+    /// Queues a linearizable read.
     pub(super) fn on_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         self.reads.gathering.push((id, UnhashedTime(self.timers.now)));
         self.begin_poll(effects);
     }
 
-    /// Asks all voters, unless a poll is under way: reads that come meanwhile share the next one.
+    /// Starts a poll for the queued reads, unless a poll is in flight. Reads that arrive during a poll share the next poll.
     fn begin_poll(&mut self, effects: &mut Effects<Message>) {
         if self.reads.polling.is_some() || self.reads.gathering.is_empty() {
             return;
@@ -92,7 +91,7 @@ impl Paxos {
         self.count_answers(effects);
     }
 
-    /// Asks the voters that have not answered.
+    /// Sends the current poll to the voters that have not responded.
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = &self.reads.polling else { return };
         let message = self.message(super::NO_BALLOT, Body::Poll { round: self.reads.round() });
@@ -101,8 +100,8 @@ impl Paxos {
         }
     }
 
-    /// A member asks up to which slot values have been accepted here. Those that are not durable yet count, too: they
-    /// can only make a read wait for more.
+    /// Responds to a poll with this member's highest accepted slot. Values that are not durable yet count too, which can only make the read
+    /// wait for more.
     pub(super) fn on_poll(&self, from: NodeId, round: PollRound, effects: &mut Effects<Message>) {
         let (last, commit) = (self.log.last().max(self.commit), self.commit);
         let body = Body::Polled { round, last, commit };
@@ -117,7 +116,7 @@ impl Paxos {
         effects: &mut Effects<Message>,
     ) {
         if round != self.reads.round() {
-            return; // of an earlier poll, or an earlier incarnation
+            return; // for an earlier poll or an earlier incarnation
         }
         let Some(poll) = &mut self.reads.polling else { return };
         if !poll.heard.contains(&from) {
@@ -132,8 +131,7 @@ impl Paxos {
     fn count_answers(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = &self.reads.polling else { return };
         let heard = |voter| poll.heard.contains(&voter);
-        // A majority in any case: a minority that was given smaller quorums by mistake could miss what all others
-        // decide.
+        // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
         if !self.quorums.holds(Phase::One, &self.membership, heard) || !self.membership.quorum_holds(heard) {
             return;
         }
@@ -145,7 +143,7 @@ impl Paxos {
         self.begin_poll(effects);
     }
 
-    /// Answers the reads whose slots are chosen.
+    /// Completes the reads whose slots are committed.
     pub(super) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
         self.reads.waiting.retain(|(slot, id, _)| {
@@ -156,7 +154,7 @@ impl Paxos {
         });
     }
 
-    /// Refuses all reads once the oldest has waited for so long that no quorum can be reachable. The node retries them.
+    /// Rejects all reads once the oldest has waited for the maximum election timeout, as no quorum is reachable. The node retries them.
     pub(super) fn refuse_old_reads(&mut self, effects: &mut Effects<Message>) {
         let oldest = self.reads.oldest();
         let patience = self.timers.timing.election_timeout_max;

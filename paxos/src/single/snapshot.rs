@@ -1,15 +1,15 @@
-//! Snapshots: how the log changes with one from another member. The node transfers them.
+//! Installation of a snapshot from another member. The node does the transfer.
 
 use consensus_api::{Effects, SnapshotMark};
 
 use super::{Message, Paxos};
 
 impl Paxos {
-    /// Another member's snapshot is here, durable. It replaces the log up to its index, and nothing else: the promise
-    /// stays valid, and values that were accepted above stay.
+    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to its index. The promise and the values
+    /// accepted above that index stay.
     ///
-    /// It is unknown whether the snapshot contains this member's own proposal. So that is not proposed again, and the
-    /// node reports its outcome as unknown.
+    /// The snapshot may or may not contain this member's own proposal. The proposal is therefore dropped, and the node reports its outcome
+    /// as unknown.
     pub(super) fn on_snapshot_received(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
         if mark.index <= self.commit {
             return;

@@ -1,4 +1,4 @@
-//! How an engine starts from what its storage holds.
+//! Recovery of the engine from storage.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,7 @@ use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{acceptor_of, chosen_in, refuse};
 
-/// An engine in the state that its storage holds. The proposals of an earlier incarnation are lost; its ballots are
-/// not.
+/// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
 pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Paxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;

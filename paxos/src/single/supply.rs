@@ -1,4 +1,4 @@
-//! Entries to be sent to other members: this one's proposals, values that it has accepted, and chosen entries.
+//! Sending of entries to other members: this member's proposal, fetched values, and chosen entries.
 
 use consensus_api::{Effects, EntryRange, Generation, Index};
 
@@ -10,7 +10,7 @@ use crate::log::Ballots as _;
 type SlotSupply = Supply<(Generation, Index, Generation)>;
 
 impl Paxos {
-    /// Requests the ranges that other members wait for.
+    /// Asks the node to send the ranges that other members are waiting for.
     pub(super) fn supply_what_is_wanted(&mut self, effects: &mut Effects<Message>) {
         let mut supplies = std::mem::take(&mut self.supplies);
         for supply in supplies.idle() {
@@ -41,7 +41,7 @@ impl Paxos {
     fn supply_accepted(&self, supply: &mut SlotSupply, effects: &mut Effects<Message>) -> Option<Purpose> {
         let (ballot, slot, accepted) = supply.accepted?;
         if self.log.ballot_at(slot) != Some(accepted) {
-            supply.accepted = None; // a higher ballot took its place, or the slot is compacted
+            supply.accepted = None; // the value was overwritten at a higher ballot, or compacted
             return None;
         }
         effects.send_entries(supply.to, self.message(ballot, Body::Value { slot }), self.range(slot));

@@ -1,4 +1,4 @@
-//! [`Timers`]: the timers of the leaderless engine, and when this member may propose. No part of the fingerprint.
+//! [`Timers`]: the timers and the backoff of leaderless Paxos. They are excluded from the state hash.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::ballot_backoff::BallotBackoff;
 #[derive(Clone, Debug)]
 pub(super) struct Timers {
     pub(super) timing: Timing,
-    /// The time of this step. Never goes back.
+    /// The time of the current step. Monotonic.
     pub(super) now: Time,
-    /// When to send the chosen prefix to the others.
+    /// Time of the next commit index broadcast.
     pub(super) status_at: Time,
-    /// When to repeat the messages of the attempt under way.
+    /// Time of the next retransmission for the attempt in progress.
     pub(super) retry: Time,
-    /// No attempt before this: another member has its turn.
+    /// End of the backoff. No attempt starts earlier.
     pub(super) not_before: Time,
-    /// When to finish a slot that another member left open; [`Time::MAX`] while there is none.
+    /// Time at which to finish a slot that another member left open. [`Time::MAX`] if there is no such slot.
     pub(super) finish: Time,
-    /// When this member's ballot under way began, until a value of it was chosen.
+    /// Start time of this member's ballot, until the ballot gets a value chosen.
     pub(super) begun: Option<Time>,
     backoff: BallotBackoff,
     prng: Prng,
@@ -47,12 +47,12 @@ impl Timers {
         self.prng.roll()
     }
 
-    /// A ballot of this member begins, with phase 1.
+    /// Records that this member starts phase 1 with a new ballot.
     pub(super) fn begin_ballot(&mut self) {
         self.begun = Some(self.now);
     }
 
-    /// A value of this member's ballot was chosen.
+    /// Records that this member's ballot got a value chosen, and ends the backoff.
     pub(super) fn succeeded(&mut self) {
         if let Some(begun) = self.begun.take() {
             self.backoff.learn(self.now.since(begun));
@@ -60,7 +60,8 @@ impl Timers {
         self.not_before = self.now;
     }
 
-    /// Open slots of other members are left to them for a while: longer if no read or proposal here waits for them.
+    /// Draws the random delay before this member finishes another member's open slot. The delay is shorter if `is_needed`, when a local
+    /// request waits for the slot.
     pub(super) fn draw_finish(&mut self, is_needed: bool) {
         let timing = self.timing;
         let wait = if is_needed {
@@ -73,7 +74,7 @@ impl Timers {
 }
 
 impl Paxos {
-    /// Lets another member have its turn.
+    /// Backs off in favour of `member`.
     pub(super) fn back_off_for(&mut self, member: NodeId) {
         let Timers { now, begun, backoff, prng, .. } = &mut self.timers;
         backoff.learn(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));

@@ -1,6 +1,6 @@
-//! Single-decree Paxos, all of it: three acceptors, two proposers, two ballots and a crash, over the real acceptor and
-//! proposer (those of a write-once register, [`quorate_paxos::register`]). Every order of deliveries, losses, repetitions and
-//! crashes, also between a write and its end, is gone through, and there is nothing beyond.
+//! Exhaustive model checking of single-decree Paxos with 3 acceptors, 2 proposers, 2 ballots and 1 crash. The search runs the real acceptor
+//! and proposer of a write-once register ([`quorate_paxos::register`]). It explores every order of deliveries, losses, duplicates and crashes,
+//! including crashes before a write is durable, until no new state is reachable.
 //!
 //! A third ballot needs a dedicated machine:
 //!
@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use state::{Bounds, ModelState};
 
-/// What a search saw.
+/// The statistics of a search.
 struct Seen {
     states: usize,
     steps: usize,
@@ -27,7 +27,7 @@ struct Seen {
     ended: usize,
 }
 
-/// Goes through everything that may happen, breadth first. Panics when two values are chosen.
+/// Explores all reachable states breadth first. Panics if a state violates safety.
 fn search(bounds: &Bounds) -> Seen {
     let start = ModelState::new(bounds);
     let mut known = HashSet::from([start.fingerprint()]);
@@ -79,7 +79,7 @@ fn explore(bounds: &Bounds) {
     assert!(seen.ended > 0, "no proposer was ever answered");
 }
 
-/// In every test run.
+/// The small search that is part of every test run.
 #[test]
 fn one_ballot_and_a_crash_choose_one_value() {
     explore(&Bounds { acceptors: 3, proposers: 2, ballots: 1, crashes: 1 });

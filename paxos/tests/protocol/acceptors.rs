@@ -1,4 +1,4 @@
-//! What an acceptor may send, and what must be durable before. Both engines include this module.
+//! Acceptor rules: which responses are sent, and what must be durable first. The tests of both engines include this module.
 
 use consensus_api::{Engine as _, Generation, Index};
 
@@ -57,7 +57,7 @@ fn an_acceptance_leaves_only_once_it_is_durable_and_then_survives() {
     assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "what was accepted was promised");
 }
 
-/// caspaxos-kv PR #11: of two ballots of one round that of the lower node is the lower one, to an acceptor, too.
+/// caspaxos-kv PR #11: an acceptor must order ballots of the same round by node id.
 #[test]
 fn of_two_ballots_in_one_round_the_lower_is_refused() {
     let mut cluster = Cluster::new(3);
@@ -85,7 +85,7 @@ fn a_ballot_below_the_promise_is_refused_and_changes_nothing() {
     assert_eq!(nacks(&mut cluster), [ballot(5, 3)], "the refusal says what to exceed");
 }
 
-/// frankenpaxos' CASPaxos acceptor leaves its round as it was: then a lower ballot is accepted after a higher one.
+/// frankenpaxos' CASPaxos acceptor does not raise its round on an accept, so it can accept a lower ballot after a higher ballot.
 #[test]
 fn accepting_a_ballot_promises_it() {
     let mut cluster = Cluster::new(3);
@@ -97,7 +97,7 @@ fn accepting_a_ballot_promises_it() {
     assert_eq!(cluster.engine(1).accepted_at(Index(1)), Some(ballot(7, 2)));
 }
 
-/// A disk that went back in time (atlasdb #1504 ran into this with wiped nodes): the node finds out, and stops.
+/// A node detects that its disk was rolled back, and stops (atlasdb #1504 ran into this with wiped nodes).
 #[test]
 fn a_node_that_forgot_its_own_ballot_stops() {
     let mut cluster = Cluster::new(3);

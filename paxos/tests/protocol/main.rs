@@ -1,6 +1,6 @@
-//! The Paxos engines, message by message.
+//! Protocol tests of the Paxos engines, which control every message and write.
 
-/// For each name, a function that tells whether a packet has such a body.
+/// Defines, for each name, a predicate that returns true if a packet's body matches the pattern.
 macro_rules! kinds_of_packets {
     ($($name:ident: $body:pat,)+) => {
         $(pub(crate) fn $name(packet: &Packet) -> bool {

@@ -3,10 +3,10 @@
 use quorate_paxos::{MultiPaxos, Options, Paxos, single};
 use testkit::protocol::laws::schedules::{Odds, Plan, keep_every_law};
 
-/// Rough: most of the time some links are cut.
+/// Aggressive fault rates: most of the time, some links are cut.
 const ODDS: Odds = Odds { crash: 100, stay_down: 33, split: 10, cut: 75 };
 
-/// QuorumConfig of quorums that meet: in every other schedule in which more than three vote not both majorities.
+/// Returns the phase 1 and phase 2 quorum sizes: flexible quorums for even seeds with more than 3 voters, and majorities otherwise.
 fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
     let flexible = plan.voters.filter(|voters| *voters > 3 && plan.seed.is_multiple_of(2));
     (flexible.map(|voters| voters as usize - 1), flexible.map(|_| 2))

@@ -1,4 +1,5 @@
-//! Keepers of registers in a network and on disks that do what a test says.
+//! [`Cluster`]: register members on a simulated network, with a history of requests for the linearizability check. Parameters of type
+//! `usize` index the members from 0, and parameters of type `u64` are node ids, which count from 1.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use quorate_paxos::register::{self, Answer, Body, Change, ChangeId, Ending, Mess
 
 use crate::member::Member;
 
-/// A request, from when it was asked to how it ended.
+/// A request in the history, with the logical time of its invocation (`at`), and the time and outcome of its completion (`ended`).
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) key: Bytes,
@@ -25,7 +26,7 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     /// Number of starts of each member.
     incarnations: Vec<u64>,
-    /// From whom, to whom, what, and from which disk.
+    /// The packets in flight: sender, receiver, message and the sender's disk.
     pub(crate) packets: Vec<(NodeId, NodeId, Message, StoreId)>,
     pub(crate) asked: Vec<Asked>,
     pub(crate) moment: u64,
@@ -38,7 +39,7 @@ fn seed_of(node: usize, incarnation: u64) -> u64 {
 }
 
 impl Cluster {
-    /// Keepers that have all exchanged their first messages.
+    /// Returns a bootstrapped cluster of `count` members.
     pub(crate) fn new(count: usize, seed: u64) -> Self {
         let mut cluster = Self::not_bootstrapped(count, seed);
         cluster.run_until(Self::is_whole);
@@ -109,19 +110,19 @@ impl Cluster {
         self.members[node].restart(seed_of(node, self.incarnations[node]));
     }
 
-    /// Whether something like that is on its way.
+    /// Returns true if a packet in flight matches the predicate.
     pub(crate) fn is_said(&self, said: impl Fn(&Body) -> bool) -> bool {
         self.packets.iter().any(|packet| said(&packet.2.body))
     }
 
-    /// Whether every keeper can vote, and can after a crash.
+    /// Returns true if every member can vote, and still could after a crash.
     pub(crate) fn is_whole(&self) -> bool {
         let is_written =
             |(_, batch): &(WriteSeq, Batch)| !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)));
         self.members.iter().all(|it| it.core.obstacle().is_none() && it.pending.iter().all(is_written))
     }
 
-    /// A member loses its disk, and starts again under its number with an empty one.
+    /// Restarts a member under the same node id with a new, empty disk.
     pub(crate) fn wipe(&mut self, node: usize) {
         let member = &mut self.members[node];
         (member.disk, member.summary) = (BTreeMap::new(), LogSummary::default());
@@ -148,7 +149,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers and writes everything, and lets time pass, until every request has ended.
+    /// Runs the cluster until every request of a current incarnation has finished.
     pub(crate) fn run(&mut self) {
         self.run_until(|cluster| {
             let is_open = |it: &Asked| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
@@ -160,7 +161,7 @@ impl Cluster {
         self.run_where(|_, _, _| true, is_over);
     }
 
-    /// The same, while only those packets get through, by sender, receiver and what is said.
+    /// Runs the cluster until `is_over`. Delivers only the packets that `gets_through` allows, given sender, receiver and body.
     pub(crate) fn run_where(
         &mut self,
         gets_through: impl Fn(u64, u64, &Body) -> bool,
@@ -171,7 +172,7 @@ impl Cluster {
         }
     }
 
-    /// Everything that is on its way and gets through arrives, one write of each member is done, and its clock moves.
+    /// Delivers the allowed packets and drops the rest. Then completes one write on each member, and advances the member's clock.
     pub(crate) fn turn(
         &mut self,
         gets_through: impl Fn(u64, u64, &Body) -> bool,
@@ -188,7 +189,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass while one member is cut off, and its clock does not advance.
+    /// Runs 400 rounds in which node `gone` is partitioned and its clock is stopped.
     pub(crate) fn run_without(&mut self, gone: u64) {
         (0..400).for_each(|_| self.turn_without(gone));
     }
@@ -198,7 +199,7 @@ impl Cluster {
         self.turn(|from, to, _| from != gone && to != gone, time);
     }
 
-    /// Asks, and lets everything happen until every request has ended. What it was answered.
+    /// Submits a request, runs the cluster until all requests have finished, and returns the response.
     pub(crate) fn done(&mut self, node: usize, key: &'static str, change_id: u128, change: Change) -> Answer {
         let request = self.ask(node, key, change_id, change);
         self.run();
@@ -212,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// Whatever was answered fits one order of changes, in real time: versions count it.
+    /// Asserts that the responses are linearizable. The version numbers give the order of the changes.
     pub(crate) fn check(&self) {
         let mut done: BTreeMap<&Bytes, Vec<(&Asked, u64, &Answer)>> = BTreeMap::new();
         for asked in &self.asked {
@@ -235,7 +236,7 @@ impl Cluster {
                     assert_eq!(*value, &answer.value, "version {} is two values", answer.version);
                 }
                 for (later, _, theirs) in done.iter().filter(|(later, ..)| later.at > *ended) {
-                    // The answer to a repetition has the version of the earlier attempt.
+                    // The response to a retry has the version of the earlier attempt.
                     let earlier = |it: &Asked| it.change_id == later.change_id && it.at < later.at;
                     let repeats = self.asked.iter().any(earlier);
                     assert!(

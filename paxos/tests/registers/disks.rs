@@ -1,4 +1,4 @@
-//! Keepers that lose their disks: no acknowledged change is lost, and they recover their state from the others.
+//! Members that lose their disks: no acknowledged change is lost, and the members recover their state from the other members.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::cluster::Cluster;
 use crate::half_done;
 use crate::member::Member;
 
-/// Members 1 and 2 keep a value, and member 2 loses its disk. With member 3, which was away, it is a majority that knows
-/// nothing of the value: they must not answer, nor write another.
+/// Nodes 1 and 2 hold a value, and node 2 loses its disk. Node 2 and node 3, which was partitioned, now form a majority without the value.
+/// They must neither serve a read nor write another value.
 #[test]
 fn a_keeper_that_lost_its_disk_makes_no_majority_forget() {
     let mut cluster = Cluster::new(3, 1);
@@ -31,7 +31,7 @@ fn a_keeper_that_lost_its_disk_makes_no_majority_forget() {
     cluster.check();
 }
 
-/// A majority that bootstraps without the third keeper would look like a lost disk and a keeper that was away.
+/// If a majority could bootstrap without the third member, that would be indistinguishable from a lost disk plus an offline member.
 #[test]
 fn nothing_is_decided_before_all_have_met() {
     let mut cluster = Cluster::not_bootstrapped(3, 1);
@@ -45,7 +45,7 @@ fn nothing_is_decided_before_all_have_met() {
     assert_eq!(cluster.answer(early).version, 1);
 }
 
-/// The others accept only the newest disk of a keeper. The keeper on the older disk reports why the others ignore it.
+/// The other members accept only a member's newest disk. The process on the older disk reports why it is ignored.
 #[test]
 fn a_replaced_disk_is_reported() {
     let mut cluster = Cluster::new(3, 1);
@@ -73,8 +73,8 @@ fn a_replaced_disk_is_reported() {
     assert!(obstacle.contains("by another disk"), "{obstacle}");
 }
 
-/// Keeper 2 got a new disk, and with it keeper 1 has accepted a value. Now keeper 1 loses its own, and in the place of keeper 2 its old
-/// disk answers, which does not know that it was replaced.
+/// Node 2 got a new disk, and accepted a value together with node 1. Then node 1 loses its disk, and node 2's old disk responds to the
+/// rejoin without knowing that it was replaced.
 #[test]
 fn a_replaced_disk_supplies_no_node() {
     let mut cluster = Cluster::new(3, 1);
@@ -100,7 +100,7 @@ fn a_replaced_disk_supplies_no_node() {
     assert_eq!(cluster.done(0, "a", 2, Change::Read).version, 1);
 }
 
-/// Two processes run under one node ID, each with an empty disk. The others accept only one of them as the replacement.
+/// Two processes run under one node id, each with an empty disk. The other members accept only one process as the replacement.
 #[test]
 fn of_two_disks_that_want_one_place_one_gets_it() {
     let mut cluster = Cluster::new(3, 1);
@@ -122,9 +122,9 @@ fn of_two_disks_that_want_one_place_one_gets_it() {
     assert_eq!(ask(70, 1), Body::KnownBy { asked: StoreId(70), known: StoreId(80) }, "and begins anew");
 }
 
-/// Keepers 1 and 2 have accepted a change, and keeper 4 has been promised a higher ballot by keeper 3, which knew nothing of it. Then
-/// keeper 3 loses its disk, and is supplied with the change: it looks chosen from then on, and is read. So keeper 4 must not continue as if
-/// no value had been accepted.
+/// Nodes 1 and 2 have accepted a change. Node 3, which has not seen the change, has promised node 4 a higher ballot. Then node 3 loses its
+/// disk and receives the change by state transfer, so the change looks chosen and is read. Node 4 must therefore not continue as if no value
+/// had been accepted.
 #[test]
 fn a_keeper_that_readmits_a_disk_restarts_its_attempts() {
     let mut cluster = Cluster::new(5, 1);
@@ -157,8 +157,8 @@ fn a_keeper_that_readmits_a_disk_restarts_its_attempts() {
     cluster.check();
 }
 
-/// Keeper 2 has proposed a value that no other keeper has accepted, and crashes; keeper 3, which had promised it, loses its disk. What
-/// keeper 3 gets from the others looks chosen, and is read: so it must include what keeper 2 has proposed, or that must never be accepted.
+/// Node 2 proposes a value that no other member accepts, and crashes. Node 3, which had promised that ballot, loses its disk. The state that
+/// node 3 restores looks chosen, and is read. So either that state includes node 2's proposal, or the proposal must never be accepted.
 #[test]
 fn what_is_proposed_is_not_forgotten_by_its_proposer() {
     let mut cluster = half_done();
@@ -185,7 +185,7 @@ fn what_is_proposed_is_not_forgotten_by_its_proposer() {
     cluster.check();
 }
 
-/// Keepers that hold much, of which nothing is long: it comes in messages that every transport takes.
+/// A state transfer of many small registers is split into messages that every transport accepts.
 #[test]
 #[ignore = "takes long"]
 fn what_is_supplied_comes_in_short_messages() {
@@ -218,7 +218,7 @@ fn what_is_supplied_comes_in_short_messages() {
     );
 }
 
-/// During the bootstrap keeper 3 loses its disk, and an answer of the old one arrives late. No keeper is excluded.
+/// Node 3 loses its disk during the bootstrap, and a response from the old disk arrives late. No member is excluded.
 #[test]
 fn a_disk_lost_during_bootstrap_excludes_no_member() {
     for late_to in [1, 2] {

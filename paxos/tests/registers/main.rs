@@ -1,5 +1,5 @@
-//! Registers under random schedules: loss, repetition, reordering, lost disks, crashes that forget what was not durable.
-//! Whatever was answered must fit one order of all changes, in real time.
+//! Registers under random and scripted schedules: message loss, duplication and reordering, lost disks, and crashes that lose pending writes.
+//! All responses must be linearizable.
 
 mod cluster;
 mod disks;
@@ -56,7 +56,7 @@ fn random_schedules_keep_registers_linearizable() {
                     let change = any_change(&mut cluster, Bytes::from(number.to_string()));
                     cluster.ask(node, key, number + 1, change);
                 }
-                // A disk is lost when the one before is replaced: if two are lost, no keeper may hold the value.
+                // Lose a disk only after the previous loss is repaired. With two lost disks, no member may hold the value.
                 _ if cluster.members.len() > 1 && cluster.roll(3) == 0 && cluster.is_whole() => {
                     cluster.wipe(node);
                     wiped += 1;
@@ -65,7 +65,7 @@ fn random_schedules_keep_registers_linearizable() {
             }
         }
         cluster.run();
-        // After an unknown outcome the client repeats the request under the same name.
+        // After an unknown outcome, the client retries the request under the same id.
         let lost: Vec<Asked> = cluster
             .asked
             .iter()
@@ -91,7 +91,7 @@ fn random_schedules_keep_registers_linearizable() {
     assert!(done > 1000 && unknown > 10 && resolved > 0 && wiped > 100, "nothing was put to the test");
 }
 
-/// Lamport 2001: of all proposed values one is chosen, and all answers name it.
+/// Lamport 2001: exactly one proposed value is chosen, and all responses contain that value.
 #[test]
 fn a_write_once_register_has_one_value() {
     for seed in 0..50 {
@@ -107,7 +107,7 @@ fn a_write_once_register_has_one_value() {
     }
 }
 
-/// Three keepers, of which only the first has accepted a change to version 1.
+/// Returns 3 members, of which only node 1 has accepted a change to version 1.
 fn half_done() -> Cluster {
     let mut cluster = Cluster::new(3, 1);
     cluster.ask(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
@@ -116,14 +116,14 @@ fn half_done() -> Cluster {
     cluster
 }
 
-/// CASSANDRA-12126; scylladb #6299: a state that only one member has accepted. Once one read has seen it, all do.
+/// CASSANDRA-12126; scylladb #6299: only one member has accepted a state. Once a read has seen the state, all later reads must see it.
 #[test]
 fn a_read_finishes_what_it_finds_half_done() {
     let mut cluster = half_done();
     let unseen = cluster.ask(1, "a", 2, Change::Read);
     cluster.run_without(1);
     assert_eq!(cluster.answer(unseen).version, 0, "members 2 and 3 have not heard of it");
-    // Now at members 1 and 2: what 1 holds is half done.
+    // Now read at nodes 1 and 2. Node 1 holds the unfinished write.
     let seen = cluster.ask(1, "a", 3, Change::Read);
     cluster.run_without(3);
     let later = cluster.ask(2, "a", 4, Change::Read);
@@ -132,7 +132,7 @@ fn a_read_finishes_what_it_finds_half_done() {
     cluster.check();
 }
 
-/// scylladb #6299: the same for a condition that fails, when no keeper is left to finish the change that it fails by.
+/// scylladb #6299: a compare-and-set that fails because of an unfinished write must finish that write, whose proposer has crashed.
 #[test]
 fn a_condition_that_fails_finishes_what_it_finds_half_done() {
     let mut cluster = half_done();
@@ -142,14 +142,14 @@ fn a_condition_that_fails_finishes_what_it_finds_half_done() {
     cluster.run_without(3);
     let half = Answer { changed: false, version: 1, value: Some(Bytes::from_static(b"half")) };
     assert_eq!(*cluster.answer(failed), half);
-    // A later request, without member 1, gets the same answer.
+    // A later request, without node 1, gets the same response.
     let (again, read) = (cluster.ask(2, "a", 3, change), cluster.ask(2, "a", 4, Change::Read));
     cluster.run_without(1);
     assert_eq!((cluster.answer(again), cluster.answer(read)), (&half, &half));
     cluster.check();
 }
 
-/// The answer was lost, and another client has written since: the repetition gets the answer of the first attempt.
+/// The response was lost, and another client has written since. The retry gets the response of the first attempt.
 #[test]
 fn a_repeated_change_takes_effect_once() {
     let mut cluster = Cluster::new(3, 1);
@@ -161,7 +161,7 @@ fn a_repeated_change_takes_effect_once() {
     assert_eq!(again.value, Some(value("theirs")), "and of what is there now");
 }
 
-/// The journal is written anew when most of it is outdated, and says the same after.
+/// The journal is compacted when most of it is obsolete, and recovers the same state afterwards.
 #[test]
 fn a_journal_does_not_grow_for_ever() {
     let mut cluster = Cluster::new(1, 1);
@@ -174,7 +174,7 @@ fn a_journal_does_not_grow_for_ever() {
     assert_eq!(cluster.done(0, "a", 9999, Change::Read).version, 6000);
 }
 
-/// However much is kept, little of it is rewritten at a time: no write waits long, and no batch is larger than the log accepts.
+/// Compaction rewrites a bounded amount at a time, so no write waits long and no batch exceeds the log's limit.
 #[test]
 fn a_journal_is_written_anew_in_parts() {
     let mut cluster = Cluster::new(3, 1);
@@ -217,8 +217,8 @@ fn half_accepted_by(cluster: &mut Cluster, to: u64) {
     cluster.packets.clear();
 }
 
-/// Its attempt is lost, a rival finishes it, and more changes follow than are remembered: the client still learns of its success, as
-/// long as the keeper has made no other change. Once it took its own change for one that never was, and made it twice.
+/// A member's attempt is preempted, another member finishes the change, and more changes follow than are recorded. The client still learns
+/// of its success, as long as its member has made no other change. The change must not be applied twice.
 #[test]
 fn a_change_that_others_finished_is_known_to_its_keeper_however_many_follow() {
     let mut cluster = Cluster::new(3, 1);
@@ -238,7 +238,7 @@ fn a_change_that_others_finished_is_known_to_its_keeper_however_many_follow() {
     cluster.check();
 }
 
-/// After that the other keepers do not know the outcome, and report it as unknown.
+/// After many later changes, the other members no longer know the outcome of a retried change, and report that.
 #[test]
 fn a_change_asked_for_again_too_late_is_said_to_be_forgotten() {
     let mut cluster = Cluster::new(3, 1);
@@ -254,8 +254,8 @@ fn a_change_asked_for_again_too_late_is_said_to_be_forgotten() {
     assert!(!other.changed, "of one that was never asked for before it is certain");
 }
 
-/// All keepers change one register repeatedly. On disks that take 5 ms only one of them succeeded, when the losers waited longer each time.
-/// A packet takes 0.1 ms, a write so many times as long.
+/// All members change one register continuously. A backoff that grows with each defeat would starve all but one member with 5 ms writes.
+/// A packet takes 0.1 ms, and a write takes `hops` times as long.
 #[test]
 fn each_keeper_has_its_turn() {
     for (members, hops) in [(2, 3), (3, 3), (3, 50), (5, 50)] {
@@ -291,7 +291,7 @@ fn what_is_asked_again_without_a_quorum_stays_open() {
     let mut cluster = Cluster::new(3, 1);
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
     let first = cluster.ask(0, "a", 1, change.clone());
-    half_accepted_by(&mut cluster, 2); // two of three have it: it happened, and the answers are lost
+    half_accepted_by(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
     let again = |cluster: &mut Cluster, asked: usize| {
         while cluster.asked[asked].ended.is_none() {
             cluster.packets.clear();

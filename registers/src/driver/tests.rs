@@ -1,4 +1,4 @@
-//! A driver between a log, a network and a clock that the test moves step by step.
+//! Tests of the driver against a mock log, transport and clock.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc as std_mpsc};
@@ -23,19 +23,19 @@ use crate::{REQUESTS_MAX, RegisterError};
 
 const US: NodeId = NodeId(1);
 
-/// What surrounds the driver.
+/// The state of the mock log, transport and clock.
 #[derive(Debug)]
 struct Surroundings {
     now: Time,
     room: DiskSpace,
-    /// Once the log was asked for its room, that is this.
+    /// The free space to report after the next query.
     room_then: Option<DiskSpace>,
-    /// Every batch that the log was given.
+    /// Every batch submitted to the log.
     written: Vec<(WriteSeq, Batch)>,
     durable: WriteSeq,
     reported: WriteSeq,
     arrivals: Vec<TransportEvent>,
-    /// Arrives again and again.
+    /// An event that the transport delivers whenever `arrivals` is empty.
     endless: Option<TransportEvent>,
     taken: usize,
     sent: Vec<(NodeId, Message)>,
@@ -45,11 +45,11 @@ struct Surroundings {
 #[derive(Clone, Debug)]
 struct Shared {
     surroundings: Arc<Mutex<Surroundings>>,
-    /// Only the log has one.
+    /// Set only in the clone that serves as the log.
     last_sync: Option<Arc<LastSync>>,
 }
 
-/// Closing the log waits until the test allows it, or for a second.
+/// Simulates a slow final sync: dropping it blocks until the test allows the drop, or for 1 s.
 #[derive(Debug)]
 struct LastSync {
     allowed: Mutex<std_mpsc::Receiver<()>>,
@@ -80,7 +80,7 @@ impl Shared {
         self.lock().written.iter().map(|(seq, _)| seq.0).collect()
     }
 
-    /// The keeper as it would start after a crash at this moment.
+    /// Returns the state machine that a restart would recover from the durable writes.
     fn after_a_crash(&self) -> Registers {
         let (surroundings, mut outline, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
         let durable = surroundings.written.iter().filter(|(seq, _)| *seq <= surroundings.durable);
@@ -178,7 +178,7 @@ impl Timer for Shared {
     }
 }
 
-/// One of three, on a log without an id: it is a member at once.
+/// Recovers member 1 of 3. Its log has no store id, so the member votes without a bootstrap.
 fn keeper(outline: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);
@@ -215,7 +215,7 @@ impl Bench {
         Self { driver, shared, requests }
     }
 
-    /// Lets the driver do all that it can.
+    /// Polls the driver once.
     fn run(&mut self) {
         assert!(self.driver.poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
@@ -225,7 +225,7 @@ impl Bench {
         self.run();
     }
 
-    /// Everything that the log was given is durable.
+    /// Makes all submitted writes durable.
     fn sync(&mut self) {
         while let Some(last) = self.shared.writes().pop().filter(|last| *last > self.shared.lock().durable.0)
         {
@@ -274,7 +274,7 @@ fn a_held_promise_is_not_sent_once_a_higher_one_was_made() {
     assert_eq!(sent.iter().map(|(to, _)| to.0).collect::<Vec<_>>(), [3], "{sent:?}");
 }
 
-/// Random requests, messages and syncs: after a crash at any moment the keeper still holds what it has promised and accepted.
+/// Under random requests, messages and syncs, every promise and acceptance that was sent would survive a crash at that moment.
 #[test]
 fn no_crash_forgets_what_was_sent() {
     let (mut promises, mut acceptances) = (0, 0);
@@ -288,7 +288,7 @@ fn no_crash_forgets_what_was_sent() {
                 1 => bench.shared.arrives(from, key, round, Body::Prepare),
                 2 => bench.shared.arrives(from, key, round, Body::Accept(State::default())),
                 3 => {
-                    // Another keeper agrees to whatever this one asks for.
+                    // Another member grants this member's current ballot.
                     let ballot = bench.driver.core.cell(key.as_bytes()).map(|(promised, _)| promised);
                     let body = if prng.below(2) == 0 { Body::Promise(None) } else { Body::Accepted };
                     let answer = frame(from, key, ballot.unwrap_or_default(), body);
@@ -431,7 +431,7 @@ impl Subscriber for Lines {
 fn what_the_operator_should_know_is_logged_once() {
     let (mut bench, lines) = (Bench::new(), Lines::default());
     bench.shared.lock().frame_bytes_max = 8;
-    // With a single subscriber, tracing lets the first thread that reaches a line decide for all whether it is logged: another test's.
+    // With a single subscriber, tracing caches the interest of the first thread that reaches a call site, which may be another test's.
     let _second = tracing::Dispatch::new(Lines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
     for room in [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent, DiskSpace::Scarce, DiskSpace::Ample] {

@@ -1,4 +1,4 @@
-//! What an acceptor of Multi-Paxos may say: reports, and its own ballots.
+//! Acceptor rules that are specific to Multi-Paxos: phase 1 reports, and the durability of a member's own ballots.
 
 use quorate_paxos::Body;
 
@@ -21,8 +21,8 @@ fn a_report_names_the_ballot_at_which_the_value_was_accepted() {
     assert!(matches!(report.message.body, Body::Promise { accepted, .. } if accepted == ballot(7, 2)));
 }
 
-/// phxpaxos #145; libpaxos gives every proposer the same first ballot for ever. Nothing leaves before the own promise is
-/// durable, so a crash cannot make anyone begin the same ballot twice.
+/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
+/// so a crash cannot make a member start the same ballot twice.
 #[test]
 fn a_ballot_is_begun_once_whatever_a_crash_takes() {
     let mut cluster = Cluster::new(3);
@@ -40,8 +40,7 @@ fn a_ballot_is_begun_once_whatever_a_crash_takes() {
     assert!(cluster.packets.is_empty(), "promises of the earlier ballot elect no leader");
 }
 
-/// The same, from the other side: until the own promise is durable, nothing at all is said at its ballot, not even how
-/// far slots are chosen.
+/// Until a proposer's own promise is durable, the proposer sends nothing at that ballot, not even the commit index.
 #[test]
 fn a_ballot_is_sent_only_once_it_is_durable() {
     let mut cluster = Cluster::new(3);

@@ -1,4 +1,4 @@
-//! Changes of the members: a membership that is chosen in a slot takes effect one window later.
+//! Membership changes. A membership that is chosen in a slot takes effect one window later.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorate_paxos::{Body, Options};
 
 use crate::multi::{Ballots, Cluster, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed};
 
-/// Voters 1, 2 and 3, led by 1, and learners 4 and 5, which are up to date.
+/// Returns a cluster with voters 1, 2 and 3, leader 1, and the caught-up learners 4 and 5.
 fn with_learners(window: u64) -> Cluster {
     let mut cluster = windowed(3, window);
     cluster.join(4);
@@ -18,21 +18,21 @@ fn with_learners(window: u64) -> Cluster {
     cluster
 }
 
-/// The slot in which a member holds its newest membership.
+/// Returns the slot of the newest membership entry in a member's log.
 fn slot_of_membership(cluster: &Cluster, id: u64) -> u64 {
     let entries = cluster.member(id).disk.view().entries();
     let found = entries.values().rev().find(|entry| entry.kind == EntryKind::Membership);
     found.expect("there is one").index.0
 }
 
-/// Asks for other voters, and waits until that is done.
+/// Changes the voters to `ids`, and asserts that the change completes.
 fn changed(cluster: &mut Cluster, leader: u64, ids: impl IntoIterator<Item = u64>) {
     let change = cluster.change_to(leader, voters(ids));
     cluster.run(timing().heartbeat * 8);
     assert!(cluster.is_completed(leader, change));
 }
 
-/// Grows and shrinks, one member and several at a time, with writes in between.
+/// The cluster grows and shrinks by several members at a time, with writes in between.
 #[test]
 fn one_grows_to_five_and_back() {
     for window in [1, 4, 1024] {
@@ -50,8 +50,8 @@ fn one_grows_to_five_and_back() {
     }
 }
 
-/// frankenpaxos horizontal/Leader.scala:784: nothing is proposed where the configuration is not known yet, neither what
-/// clients want nor what fills the window.
+/// frankenpaxos horizontal/Leader.scala:784: neither client commands nor filler no-ops are proposed in a slot whose configuration is not
+/// known yet.
 #[test]
 fn nothing_is_proposed_beyond_the_window() {
     let mut cluster = windowed(3, 4);
@@ -63,7 +63,7 @@ fn nothing_is_proposed_beyond_the_window() {
             cluster.outcomes(1, proposal)[0]
         })
         .collect();
-    // A refused proposal could be overtaken by the next one of the same member.
+    // A rejected proposal could be overtaken by the next proposal of the same member.
     assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Accepted(_))));
     assert!(!cluster.engine(1).takes_proposals(), "the node keeps what comes now");
     assert_eq!(cluster.last(1), chosen + 4);
@@ -72,8 +72,8 @@ fn nothing_is_proposed_beyond_the_window() {
     assert_eq!(cluster.commit(1), chosen + 6);
 }
 
-/// Lamport, Malkhi, Zhou 2009: slots below are decided by the old voters, whatever the new ones accept; those above by the
-/// new ones.
+/// Lamport, Malkhi, Zhou 2009: the old voters decide the slots before the change takes effect, whatever the new voters accept. The new
+/// voters decide the later slots.
 #[test]
 fn old_voters_decide_below_and_new_ones_above() {
     let mut cluster = with_learners(8);
@@ -94,7 +94,7 @@ fn old_voters_decide_below_and_new_ones_above() {
     assert_eq!(cluster.commit(1), before + 1);
 }
 
-/// The same, moment by moment: while the change waits to take effect, the new voters alone choose nothing below.
+/// While a change waits to take effect, the new voters alone cannot get a slot of the old voters chosen.
 #[test]
 fn a_change_is_not_in_force_before_its_slot() {
     let mut cluster = with_learners(8);
@@ -111,9 +111,8 @@ fn a_change_is_not_in_force_before_its_slot() {
     assert!(cluster.commit(1) >= slot + 8 && !knows_2(&cluster));
 }
 
-/// scylladb #5251, Cassandra CEP-14: two of three are replaced while values are in flight, and the leader dies at every
-/// moment of it. Whichever member leads next, and whichever voters decide: chosen values stay, and the cluster
-/// continues.
+/// scylladb #5251, Cassandra CEP-14: 2 of 3 voters are replaced while values are in flight, and the leader crashes at each step in turn.
+/// Chosen values must stay and the cluster must make progress, whichever member leads next.
 #[test]
 #[ignore = "takes long"]
 fn two_of_three_are_replaced_and_the_leader_dies_at_any_moment() {
@@ -145,11 +144,10 @@ fn two_of_three_are_replaced_and_the_leader_dies_at_any_moment() {
     }
 }
 
-/// A value that an earlier leader had chosen under the new voters is found by asking them, and not the old ones.
+/// Only the new voters can report a value that an earlier leader got chosen in their slots, so the leader runs phase 1 with them.
 #[test]
 fn new_voters_are_asked_before_a_slot_of_theirs_is_used() {
     let mut cluster = with_learners(4);
-    // A future voter has promised a higher ballot than the leader's.
     cluster.change_to(1, voters([1, 4, 5]));
     let prepares = |cluster: &mut Cluster| {
         let asked = cluster.take(is_prepare);
@@ -182,8 +180,8 @@ fn a_leader_that_is_removed_sees_it_through_and_hands_over() {
     assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), round), "and is not disturbed");
 }
 
-/// The values below the change may be only on the disks of the removed voters, and the commit index is mostly in
-/// memory. The removed voters may be switched off as soon as the change is done, and the others may crash.
+/// Values below the change may be only on the disks of the removed voters, and the commit index is mostly in memory. The removed voters
+/// may be shut down as soon as the change is complete, and the new voters may crash.
 #[test]
 fn once_a_change_is_done_the_new_voters_need_no_removed_one() {
     let mut cluster = windowed(1, 8);
@@ -200,8 +198,8 @@ fn once_a_change_is_done_the_new_voters_need_no_removed_one() {
     assert!(cluster.commit(leader) >= done);
 }
 
-/// A later leader may still propose what a dead one left. If that is a membership, a later membership would name the
-/// wrong predecessors. So a membership waits until all slots below are chosen, and later proposals wait behind it.
+/// A later leader may still adopt a value that a crashed leader left. If that value is a membership, a later membership would record the
+/// wrong previous voters. So a membership waits until all lower slots are chosen, and later proposals queue behind it.
 #[test]
 fn a_membership_waits_until_all_below_it_is_chosen() {
     let mut cluster = windowed(3, 16);
@@ -234,8 +232,7 @@ fn a_membership_waits_until_all_below_it_is_chosen() {
     assert_eq!((cluster.voters(2), cluster.voters(3)), (vec![2, 3], vec![2, 3]));
 }
 
-/// A leader that finds a change done by another begins no new one, and calls none done, before the new voters know for good
-/// what the old ones decided.
+/// A leader neither starts nor completes another change until the new voters have persisted what the old voters decided.
 #[test]
 fn a_successor_sees_a_change_through_before_it_says_that_it_is_done() {
     let mut cluster = windowed(3, 4);
@@ -256,8 +253,8 @@ fn a_successor_sees_a_change_through_before_it_says_that_it_is_done() {
     assert_eq!(cluster.outcomes(1, again)[1..], [Outcome::Completed]);
 }
 
-/// The only remaining voter lacks the entry that makes it one. The removed member has no vote, so neither would start
-/// an election.
+/// The only remaining voter lacks the entry that makes it a voter. The removed member has no vote either, so without an exchange of commit
+/// indices neither member would start an election.
 #[test]
 fn a_sole_voter_that_does_not_know_it_asks_around() {
     let mut cluster = windowed(1, 4);
@@ -267,7 +264,7 @@ fn a_sole_voter_that_does_not_know_it_asks_around() {
     cluster.run(timing().heartbeat * 4);
     cluster.change(1, &[2], &[]);
     let slot = cluster.last(1);
-    cluster.take(|packet| packet.to == 2); // the membership is lost on its way
+    cluster.take(|packet| packet.to == 2); // the membership entry is lost in transit
     while cluster.commit(1) < slot + 4 {
         cluster.complete_all_writes();
         cluster.deliver_only(|packet| !is_ask(packet));
@@ -282,7 +279,7 @@ fn a_sole_voter_that_does_not_know_it_asks_around() {
     assert!(cluster.commit(2) >= slot + 4);
 }
 
-/// A learner that knew of the change heard no more, and considered it under way for ever.
+/// A learner that is removed by a change must be sent the end of the change. Otherwise it considers the change in progress for ever.
 #[test]
 fn a_learner_that_goes_by_a_change_hears_of_its_end() {
     let mut cluster = windowed(3, 8);
@@ -290,7 +287,7 @@ fn a_learner_that_goes_by_a_change_hears_of_its_end() {
     cluster.elect(1);
     cluster.change(1, &[1, 2, 3], &[4]);
     cluster.run(timing().heartbeat * 4);
-    // The slots below are decided by 1 and 3. The first one above waits for node 2, whose disk takes a while.
+    // Nodes 1 and 3 decide the old voters' slots. The first slot of the new voters waits for node 2, whose disk hangs.
     cluster.hung.insert(2);
     cluster.change_to(1, voters([1, 2]));
     cluster.run(timing().heartbeat * 4);
@@ -310,8 +307,8 @@ fn quorums_that_would_miss_each_other_are_refused() {
     assert!(cluster.refusal(1, two_and_two_of_four).contains("would not intersect"));
 }
 
-/// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect knows both memberships, and
-/// from where on the new one decides.
+/// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect records both memberships, and the slot at
+/// which the new membership takes effect.
 #[test]
 fn a_snapshot_between_a_change_and_its_effect_knows_both() {
     let mut cluster = windowed(3, 4);
@@ -330,14 +327,14 @@ fn a_snapshot_between_a_change_and_its_effect_knows_both() {
     }
 }
 
-/// A read that began under the old voters is not confirmed by answers of the new ones to what left before they decided.
+/// A read that began under the old voters is not confirmed by the new voters' responses to messages sent before the change took effect.
 #[test]
 fn reads_begin_anew_when_others_decide() {
     let mut cluster = with_learners(2);
     cluster.change_to(1, voters([1, 4, 5]));
     cluster.read(1, 1);
     let began = cluster.commit(1);
-    // The present voters answer only messages from before the read began. The future voters answer later ones.
+    // The old voters acknowledge only rounds from before the read began. The new voters acknowledge later rounds.
     for _ in 0..100 {
         for mut packet in cluster.take(|packet| [2, 3].contains(&packet.from)) {
             if let Body::Accepted { round, .. } | Body::Heard { round, .. } = &mut packet.message.body {

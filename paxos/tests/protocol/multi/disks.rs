@@ -1,16 +1,16 @@
-//! A member has another disk than the one that made its promises.
+//! Promises of a member whose disk is replaced.
 
 use consensus_api::{Engine, Membership, NodeId, Role, StoreId};
 
 use crate::multi::{Ballots, Cluster, is_prepare, is_promise, voters};
 
-/// Five voters, the third of which is known by this disk.
+/// Returns 5 voters, with `store` recorded as the disk of node 3.
 fn with_disk_of_third(store: u128) -> Membership {
     voters(1..=5).with_store(NodeId(3), StoreId(store)).expect("a member")
 }
 
-/// Phase 1 is under way when a snapshot of the voters at a lower ballot says that a member that has promised has another disk. No
-/// report includes what that disk accepts below the promise: so it has to promise again.
+/// During phase 1, a snapshot from a lower ballot shows that a member that has promised now has a different disk. No report covers what
+/// the new disk accepts below the promised ballot, so the member has to promise again.
 #[test]
 fn a_proposer_lacks_the_promise_of_a_disk_that_was_replaced() {
     let mut cluster = Cluster::founded(with_disk_of_third(7), 1);

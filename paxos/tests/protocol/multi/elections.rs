@@ -1,4 +1,4 @@
-//! Which member is elected, and which leaders stay.
+//! Elections and leader stability.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::multi::{Ballots, Cluster, PREPARE, ballot, is_prepare, timing, voters
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// caspaxos-kv PR #11 took equal ballots for higher ones. Here a ballot bears its owner's number, so two are never equal.
+/// caspaxos-kv PR #11 treated equal ballots as higher. Here a ballot includes its owner's node id, so two ballots are never equal.
 #[test]
 fn of_two_candidates_in_one_round_one_wins() {
     let mut cluster = Cluster::new(3);
@@ -23,8 +23,8 @@ fn of_two_candidates_in_one_round_one_wins() {
     assert_eq!(leaders, [3], "the higher number wins the round");
 }
 
-/// Lamport 2001, section 2.4: two proposers may duel for ever. A random wait after each defeat ends it; phxpaxos waits,
-/// too, frankenpaxos asks again at once.
+/// Lamport 2001, section 2.4: two proposers may duel for ever. A random timeout after each defeat ends the duel. phxpaxos also waits;
+/// frankenpaxos retries at once.
 #[test]
 fn duelling_candidates_come_to_an_end() {
     let mut slow = 0;
@@ -41,7 +41,7 @@ fn duelling_candidates_come_to_an_end() {
     assert!(slow <= 2, "{slow} of 200 took longer than two timeouts");
 }
 
-/// A follower that promised a higher ballot is no reason for the leader to raise its own: that skips phase 1 (trex `TrexNode`).
+/// A leader must not raise its ballot when a follower has promised a higher ballot, because that skips phase 1 (trex `TrexNode`).
 #[test]
 fn a_leader_that_meets_a_higher_ballot_steps_down_and_begins_anew() {
     let mut cluster = Cluster::led(3);
@@ -54,7 +54,7 @@ fn a_leader_that_meets_a_higher_ballot_steps_down_and_begins_anew() {
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Leader, 10));
 }
 
-/// omnipaxos #1: ballots that spread by gossip depose healthy leaders. A and C hear B, but not each other.
+/// omnipaxos #1: ballots that spread by gossip depose healthy leaders. Nodes 1 and 3 reach node 2, but not each other.
 #[test]
 fn in_a_chain_the_leader_at_its_end_stays_and_the_other_end_keeps_up() {
     let mut cluster = Cluster::led(3);
@@ -67,7 +67,7 @@ fn in_a_chain_the_leader_at_its_end_stays_and_the_other_end_keeps_up() {
     assert!(cluster.commit(3) >= 8, "node 3 learns from node 2 what node 1 has had chosen");
 }
 
-/// A member that cannot win sends no ballot: an isolated member deposes no leader when it returns.
+/// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it reconnects.
 #[test]
 fn an_isolated_member_disturbs_no_leader_when_it_returns() {
     let mut cluster = Cluster::led(3);
@@ -77,7 +77,7 @@ fn an_isolated_member_disturbs_no_leader_when_it_returns() {
     assert_eq!((cluster.leader(), cluster.round(1), cluster.role(3)), (Some(1), 1, Role::Follower));
 }
 
-/// frankenpaxos #20 and others: quorums that may miss each other are refused before anything runs.
+/// frankenpaxos #20 and others: quorum sizes that may not intersect are rejected at startup.
 #[test]
 fn quorums_that_may_miss_each_other_are_refused() {
     for members in 1..=7_usize {
@@ -95,7 +95,7 @@ fn quorums_that_may_miss_each_other_are_refused() {
     }
 }
 
-/// Howard, Malkhi, Spiegelman 2016: with small quorums of acceptances, more must promise.
+/// Howard, Malkhi, Spiegelman 2016: a smaller phase 2 quorum needs a larger phase 1 quorum.
 #[test]
 fn flexible_quorums_choose_with_two_of_five_and_elect_with_four() {
     let options = Options::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
@@ -111,7 +111,7 @@ fn flexible_quorums_choose_with_two_of_five_and_elect_with_four() {
     assert!(cluster.commit(leader) >= 2);
 }
 
-/// The ID of a node is not its position in a list.
+/// A node id is not a position in a list.
 #[test]
 fn node_numbers_may_be_far_apart() {
     let mut cluster = Cluster::founded(voters([1, 2, 1 << 40]), 1);
@@ -120,7 +120,7 @@ fn node_numbers_may_be_far_apart() {
     assert_eq!(cluster.commit(1 << 40), 4);
 }
 
-/// A member alone is its own quorum, and is served at once.
+/// A single member is a quorum, and leads as soon as its own promise is durable.
 #[test]
 fn a_single_member_leads_by_its_own_promise() {
     let mut cluster = Cluster::new(1);

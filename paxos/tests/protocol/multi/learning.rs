@@ -1,4 +1,4 @@
-//! How members find out what is chosen.
+//! Catch-up: members learn which values are chosen.
 
 use consensus_api::Index;
 use quorate_paxos::Body;
@@ -7,7 +7,7 @@ use crate::multi::{
     Ballots, Cluster, Packet, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
 };
 
-/// A follower that missed something asks for it, and gets it in frames.
+/// A follower requests the entries that it missed, and receives them in several frames.
 #[test]
 fn a_follower_that_was_away_asks_for_what_it_missed() {
     let mut cluster = Cluster::new(3);
@@ -22,7 +22,7 @@ fn a_follower_that_was_away_asks_for_what_it_missed() {
     assert_eq!((cluster.commit(3), cluster.shape(3)), (21, cluster.shape(1)));
 }
 
-/// Without a leader members still learn from one another.
+/// Members catch up from each other even without a leader.
 #[test]
 fn chosen_values_spread_without_a_leader() {
     let mut cluster = Cluster::led(5);
@@ -36,8 +36,8 @@ fn chosen_values_spread_without_a_leader() {
     assert_eq!((cluster.leader(), cluster.commit(4)), (None, 6));
 }
 
-/// A learner waits for what a leader that is heard has on its way to it, and no longer than it is heard. (Found as a sole
-/// voter that did not know it: its leader had gone, and it waited for it for ever; simulator, seed 60.)
+/// A learner waits for its leader's entries only while that leader is active. Otherwise a sole voter that does not yet know of its vote
+/// would wait for ever.
 #[test]
 fn a_learner_does_not_wait_for_a_leader_that_is_gone() {
     let mut cluster = Cluster::new(3);
@@ -54,7 +54,7 @@ fn a_learner_does_not_wait_for_a_leader_that_is_gone() {
     assert_eq!((cluster.leader(), cluster.commit(4)), (None, before + 5));
 }
 
-/// A member may have forgotten in a crash which slots are chosen. Then the learner asks others.
+/// The source of a catch-up may lose its commit index in a crash. The lagging member then asks other members.
 #[test]
 fn a_teacher_that_forgot_is_replaced() {
     let mut cluster = Cluster::led(3);
@@ -68,7 +68,7 @@ fn a_teacher_that_forgot_is_replaced() {
     assert_eq!((cluster.commit(1), cluster.commit(3)), (11, 11));
 }
 
-/// What is on its way need not be asked for: only an announcement that nothing follows for a heartbeat is looked into.
+/// A follower does not request entries that are in flight. It requests them only if they are still missing at the next heartbeat.
 #[test]
 fn an_announcement_that_overtakes_the_entries_causes_no_question() {
     let mut cluster = Cluster::led(3);
@@ -81,7 +81,7 @@ fn an_announcement_that_overtakes_the_entries_causes_no_question() {
     assert_eq!(cluster.commit(3), 2, "the announcement counts once the entry is there");
 }
 
-/// Chosen entries of a higher ballot prove that there is a successor.
+/// Chosen entries of a higher ballot prove to a leader that it has been replaced.
 #[test]
 fn a_proposer_that_learns_from_a_higher_ballot_knows_that_it_was_succeeded() {
     let mut cluster = Cluster::led(3);
@@ -97,8 +97,8 @@ fn a_proposer_that_learns_from_a_higher_ballot_knows_that_it_was_succeeded() {
     assert_eq!((cluster.commit(1), cluster.shape(1).as_str()), (3, "nnC"));
 }
 
-/// The commit index is kept in memory. If all members that knew it have crashed since, a leader that heard of it must not wait for ever for
-/// the entries: it starts phase 1 again, and finds the accepted values.
+/// The commit index is kept in memory. If all members that knew it have crashed, a leader that received it must not wait for the entries
+/// for ever. A new phase 1 finds the accepted values.
 #[test]
 fn what_everyone_forgot_to_be_chosen_is_found_again_by_a_new_ballot() {
     let mut cluster = Cluster::led(3);
@@ -106,7 +106,7 @@ fn what_everyone_forgot_to_be_chosen_is_found_again_by_a_new_ballot() {
     assert_eq!((cluster.commit(1), cluster.commit(3)), (4, 1));
     cluster.restart(2);
     cluster.campaign(3);
-    // Node 1 promises, with its commit index. But it crashes before it sends the entries.
+    // Node 1 promises and reports its commit index, but crashes before it sends the entries.
     let carried = |packet: &Packet| packet.to != 2 && !is_ask(packet);
     for _ in 0..5 {
         cluster.deliver_only(carried);
@@ -122,8 +122,8 @@ fn what_everyone_forgot_to_be_chosen_is_found_again_by_a_new_ballot() {
     assert_eq!(cluster.commit(3), cluster.last(leader));
 }
 
-/// A leader does not send a slot that its follower reports as chosen. If the follower crashes, and no other member knows it, the next
-/// ballot finds the value again: this one would wait for ever, though it had proposed it itself.
+/// A leader does not send a slot that its follower reports as chosen. If that follower crashes and no other member knows that the slot is
+/// chosen, the current ballot would wait for ever, although it proposed the value itself. The next ballot finds the value again.
 #[test]
 fn what_a_follower_forgot_to_be_chosen_is_proposed_to_it_again() {
     let mut cluster = Cluster::new(3);

@@ -1,5 +1,5 @@
-//! Lease reads: what Multi-Paxos adds to the laws of all leaders. Members that grant a lease promise nothing to other members until it
-//! expires.
+//! Lease reads, beyond the properties that all leader-based engines share. A member that grants a lease promises nothing to other members
+//! until the lease expires.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::multi::{
     Ballots, Cluster, OfMultiPaxos, Packet, ballot, is_order, is_promise, sizes, timing, voters,
 };
 
-/// Three voters with leases for clocks that drift by a tenth, led by node 1, which just heard from all.
+/// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received responses from all voters.
 fn leased() -> Cluster {
     let mut cluster = Cluster::with_options(voters(1..=3), OfMultiPaxos::with_leases(100_000), 1);
     cluster.elect(1);
@@ -38,8 +38,8 @@ fn a_voter_that_granted_a_lease_promises_nothing_to_others() {
     assert_eq!(cluster.engine(2).promised(), ballot(9, 3), "it has run out");
 }
 
-/// yugabyte #16: a restart must not forget a grant. The member does not know what it granted before, so it promises nothing for as long as
-/// a grant lasts, even during a leadership transfer.
+/// yugabyte #16: a restart must not forget a grant. The member does not know what it granted before, so it promises nothing for the
+/// duration of a grant, even during a leadership transfer.
 #[test]
 fn a_member_that_restarts_keeps_what_it_granted() {
     let mut cluster = leased();
@@ -68,8 +68,8 @@ fn a_leader_that_hands_over_renounces_its_lease() {
     assert_eq!((cluster.leader(), cluster.round(2)), (Some(2), 3), "and at once to the next");
 }
 
-/// A late ballot of a leadership transfer arrives after another leader was elected. It does not end that leader's lease, though its number
-/// may be higher.
+/// The ballot of a leadership transfer arrives late, after another leader was elected. The ballot does not end that leader's lease, even
+/// though it is higher.
 #[test]
 fn a_hand_over_ends_only_the_lease_of_its_own_ballot() {
     let mut cluster = leased();
@@ -90,7 +90,7 @@ fn a_hand_over_ends_only_the_lease_of_its_own_ballot() {
     assert!(matches!(cluster.lease_read(2, 7), Some(Ok(_))));
 }
 
-/// The chosen prefix in a leader's message.
+/// Returns the commit index in a leader's message.
 fn announced(packet: &Packet) -> Option<Index> {
     match packet.message.body {
         Body::Accept(info)
@@ -101,8 +101,8 @@ fn announced(packet: &Packet) -> Option<Index> {
     }
 }
 
-/// Voters 2 and 3 are replaced by 4 and 5, and do not know: node 3 is cut off, and node 2 as soon as it has accepted all that
-/// the old voters decide. From then on node 4 gets only what `reaches_4` lets through.
+/// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once, and node 2 as soon as it has accepted all slots
+/// of the old voters. After the membership entry, node 4 receives only the packets that `reaches_4` allows.
 fn replaced_unawares(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
     let options = OfMultiPaxos::with_leases(1000).window_entries_max(8);
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
@@ -134,7 +134,7 @@ fn replaced_unawares(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
     cluster
 }
 
-/// Only node 1 is cut off. Its answers from the lease are up to date.
+/// Partitions node 1, lets any new leader write, and asserts that node 1 serves no stale lease read.
 fn read_while_others_go_on(cluster: &mut Cluster) {
     for read in 0..90 {
         cluster.pass(Duration::from_millis(10));
@@ -149,12 +149,12 @@ fn read_while_others_go_on(cluster: &mut Cluster) {
     }
 }
 
-/// Voters that missed their removal elect one of them. By its first messages the new voters must not forget the lease that
-/// they granted: its ballot has no promise of theirs.
+/// Voters that missed their removal elect a leader among themselves. That leader's first messages must not end the lease that the new voters
+/// granted, because they have not promised its ballot.
 #[test]
 fn who_is_elected_by_removed_voters_ends_no_lease() {
     let mut cluster = replaced_unawares(|_| true);
-    // Both are cut off from the others, until one of them is about to begin a ballot.
+    // Partition nodes 2 and 3 from the rest until node 3 is about to start an election.
     let mut waited = 0;
     while waited < 55 || cluster.engine(3).deadline() > cluster.member(3).now + Duration::from_millis(20) {
         cluster.pass(Duration::from_millis(20));
@@ -164,8 +164,8 @@ fn who_is_elected_by_removed_voters_ends_no_lease() {
     read_while_others_go_on(&mut cluster);
 }
 
-/// Nor by a snapshot of what they chose, which a new voter gets that lags behind: it takes over the state, and its promise
-/// waits for the lease.
+/// A lagging new voter receives a snapshot of values that removed voters chose. The voter installs the state, but does not promise the
+/// snapshot's ballot while its lease grant is valid.
 #[test]
 fn a_snapshot_of_removed_voters_ends_no_lease() {
     let is_heartbeat = |packet: &Packet| matches!(packet.message.body, Body::Heartbeat(_));
@@ -196,7 +196,7 @@ fn a_snapshot_of_removed_voters_ends_no_lease() {
     read_while_others_go_on(&mut cluster);
 }
 
-/// Node 1 of two removes itself, and misses that this is chosen. Node 2 alone is a quorum from then on.
+/// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from then on.
 #[test]
 fn a_sole_voter_that_restarts_keeps_what_it_granted() {
     let options = OfMultiPaxos::with_leases(1000).window_entries_max(8);

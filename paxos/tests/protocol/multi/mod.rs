@@ -1,5 +1,4 @@
-//! Multi-Paxos, chapter by chapter: each test is an incident, named after what it shows. Where another implementation
-//! shipped the bug, its report is cited.
+//! Multi-Paxos scenarios, grouped by topic. A test cites the bug report if another implementation shipped the bug.
 
 mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
@@ -8,7 +7,7 @@ mod acceptors_of_both;
 mod changes;
 mod disks;
 mod elections;
-/// What Multi-Paxos has in common with all engines that have a leader.
+/// The tests that all leader-based engines share.
 mod laws {
     testkit::laws_of_leaders!(crate::multi::OfMultiPaxos);
 }
@@ -33,7 +32,7 @@ pub(crate) use crate::logs::{ballot, log_of};
 pub(crate) type Cluster = testkit::protocol::Cluster<MultiPaxos>;
 pub(crate) type Packet = testkit::protocol::Packet<Message>;
 
-/// Multi-Paxos, for the tests that all engines with a leader share.
+/// Adapts Multi-Paxos to the tests that all leader-based engines share.
 pub(crate) struct OfMultiPaxos;
 
 impl Subject for OfMultiPaxos {
@@ -43,7 +42,7 @@ impl Subject for OfMultiPaxos {
         Options::default().lease_drift_ppm_max(Some(drift_ppm_max))
     }
 
-    /// A change waits until as many slots are filled as a window has.
+    /// A change takes effect only once a whole window is filled, so both a small and a large window are tested.
     fn options_for_changes() -> Vec<Options> {
         [16, 1024].map(|window| Options::default().window_entries_max(window)).to_vec()
     }
@@ -59,17 +58,17 @@ impl Subject for OfMultiPaxos {
     }
 }
 
-/// Voters 1 ..= `count`, which work in windows of so many slots.
+/// Returns a cluster with voters `1..=count` and a window of `window` slots.
 pub(crate) fn windowed(count: u64, window: u64) -> Cluster {
     Cluster::with_options(voters(1..=count), Options::default().window_entries_max(window), 1)
 }
 
-/// The quorum configuration of members with this window, and majorities.
+/// Returns the quorum configuration with this window and majority quorums.
 pub(crate) const fn sizes(window: u64) -> QuorumConfig {
     QuorumConfig { window, quorums: Quorums { phase_1: None, phase_2: None } }
 }
 
-/// The heartbeat of a leader that has proposed nothing yet.
+/// Returns the [`LeaderInfo`] of a leader that has proposed nothing yet.
 pub(crate) const fn leader_info(sizes: QuorumConfig) -> LeaderInfo {
     LeaderInfo { commit: Index::ZERO, barrier: Index::ZERO, round: ReadRound(0), sizes }
 }
@@ -78,11 +77,11 @@ pub(crate) const ACCEPT: Body = Body::Accept(leader_info(sizes(1024)));
 pub(crate) const PREPARE: Body =
     Body::Prepare { from: Index(1), after: Generation::ZERO, sizes: sizes(1024) };
 
-/// Helpers for Multi-Paxos only.
+/// Extension methods of the test cluster for Multi-Paxos.
 pub(crate) trait Ballots {
-    /// Makes `id` win the pre-vote and write its own promise: its prepares are on their way.
+    /// Makes node `id` win the pre-vote and persist its own promise, so that its `Prepare` messages are in flight. Returns the ballot.
     fn begin_ballot(&mut self, id: u64) -> Generation;
-    /// Hands a message to a member, as if it had come over the network.
+    /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);
 }
 

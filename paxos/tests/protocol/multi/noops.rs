@@ -9,7 +9,7 @@ use crate::multi::{
     log_of, sizes, timing, value, windowed,
 };
 
-/// Three voters with windows of so many slots, of which node 2 holds what an earlier leader has left in these slots.
+/// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots` of node 2.
 fn left_in(window: u64, slots: impl IntoIterator<Item = u64>) -> (Cluster, Vec<Entry>) {
     let mut cluster = windowed(3, window);
     let left: Vec<Entry> = slots.into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
@@ -17,8 +17,8 @@ fn left_in(window: u64, slots: impl IntoIterator<Item = u64>) -> (Cluster, Vec<E
     (cluster, left)
 }
 
-/// Delivers all messages, also those that follow from them, and returns what was proposed to node 3 meanwhile. Node 3 gets no prepare: so
-/// the leader proposes all that node 2 holds.
+/// Delivers messages until none are left, and returns the phase 2 requests sent to node 3. Node 3 receives no `Prepare`, so the leader has
+/// to adopt all values of node 2.
 fn proposed_to_3(cluster: &mut Cluster) -> Vec<Packet> {
     let mut proposed = Vec::new();
     loop {
@@ -38,7 +38,7 @@ fn bytes(packet: &Packet) -> usize {
     head.len() + packet.entries.iter().map(Entry::record_len).sum::<usize>()
 }
 
-/// The slots in each message, and whether they are a range.
+/// Returns the first and last slot of each message, and whether the message is a range of no-ops.
 fn slots(proposed: &[Packet]) -> Vec<(u64, u64, bool)> {
     let slots = |packet: &Packet| match (packet.message.body, &packet.entries[..]) {
         (Body::AcceptNoops { first, last, .. }, []) => (first.0, last.0, true),
@@ -49,7 +49,7 @@ fn slots(proposed: &[Packet]) -> Vec<(u64, u64, bool)> {
     proposed.iter().map(slots).collect()
 }
 
-/// The widest hole that the default window allows. As entries it took 73,957 bytes.
+/// The widest hole that the default window allows. As entries, it would take 73,957 bytes.
 #[test]
 fn a_hole_takes_one_message_for_each_member() {
     let (mut cluster, left) = left_in(1024, [1024]);
@@ -64,8 +64,8 @@ fn a_hole_takes_one_message_for_each_member() {
     }
 }
 
-/// A hundred thousand slots take seven messages of 69 bytes, each no more for its acceptor to write than a frame of entries;
-/// as entries they took as many messages, and 7.2 MB.
+/// 100,000 slots take 7 messages of 69 bytes, and no message makes its acceptor write more than a frame of entries. As entries, the slots
+/// would take as many messages and 7.2 MB.
 #[test]
 #[ignore = "takes long"]
 fn a_message_speaks_of_no_more_slots_than_a_frame_holds_entries() {
@@ -105,7 +105,6 @@ fn no_hole_is_as_wide_as_the_window() {
     assert_eq!(slots(&proposed)[..2], [(chosen + 1, chosen + 99, true), (highest, highest, false)]);
 }
 
-/// Entries between two holes are kept.
 #[test]
 fn values_between_two_holes_are_kept() {
     let (mut cluster, left) = left_in(1024, [100, 200]);
@@ -125,7 +124,7 @@ fn values_between_two_holes_are_kept() {
     }
 }
 
-/// A few no-ops go with the entries around them: a message each would be more messages, not less.
+/// Short runs of no-ops are sent with the neighbouring entries, because separate ranges would need more messages.
 #[test]
 fn short_holes_make_no_messages_of_their_own() {
     let (mut cluster, _) = left_in(1024, [10, 73, 138]);
@@ -135,7 +134,7 @@ fn short_holes_make_no_messages_of_their_own() {
     assert_eq!(ranges, [(74, 137, true)], "64 of them do, 63 do not");
 }
 
-/// The no-ops that fill the window behind a change of voters; and the next leader adopts them as a range, too.
+/// The no-ops that fill the window after a change of voters are sent as a range.
 #[test]
 fn the_window_behind_a_change_takes_one_message_for_each_member() {
     let mut cluster = windowed(3, 1024);
@@ -154,7 +153,7 @@ fn the_window_behind_a_change_takes_one_message_for_each_member() {
     assert_eq!(cluster.commit(3), filled.1);
 }
 
-/// A range that is lost is sent again, and what its receiver has learnt meanwhile is left out.
+/// A lost range is retransmitted, without the slots that the receiver has learnt meanwhile.
 #[test]
 fn a_lost_range_is_sent_again() {
     let (mut cluster, _) = left_in(1024, [500]);
@@ -173,8 +172,8 @@ fn range(first: u64, last: u64) -> Body {
     Body::AcceptNoops { tidings: leader_info(sizes(100_000)), first: Index(first), last: Index(last) }
 }
 
-/// A range is exactly the acceptances of its slots: over what earlier ballots left there, durable before it is spoken of, and
-/// of none below the promise.
+/// A range behaves like one no-op per slot. It overwrites values of earlier ballots, is acknowledged only once it is durable, and is
+/// rejected below the promise.
 #[test]
 fn a_range_is_accepted_slot_by_slot() {
     let mut cluster = windowed(3, 100_000);
@@ -195,13 +194,13 @@ fn a_range_is_accepted_slot_by_slot() {
     assert_eq!(cluster.take(is_nack).len(), 1);
     assert_eq!((cluster.shape(1).as_str(), cluster.rounds(1)[0]), ("nnnnnn.C", 2));
 
-    // After a crash every slot is there.
+    // Every slot survives a crash.
     cluster.restart(1);
     assert_eq!(cluster.shape(1), "nnnnnn.C");
     assert!((1..=6).all(|slot| cluster.engine(1).accepted_at(Index(slot)) == Some(ballot(2, 3))));
 }
 
-/// A slot that is known to be chosen is not written again, and not spoken for.
+/// A slot that is known to be chosen is neither rewritten nor acknowledged.
 #[test]
 fn a_range_leaves_alone_what_is_chosen() {
     let mut cluster = windowed(3, 100_000);
@@ -217,7 +216,7 @@ fn a_range_leaves_alone_what_is_chosen() {
     assert_eq!(cluster.shape(2), "nCnn");
 }
 
-/// No correct leader sends such a range. But a few bytes must not make a member write without end, or stop.
+/// No correct leader sends these ranges, but a tiny message must not cause an unbounded write or stop a member.
 #[test]
 fn a_range_without_reason_is_as_good_as_lost() {
     let mut cluster = windowed(3, 100_000);

@@ -1,12 +1,12 @@
-//! Partial connectivity: the third case of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), on three members and five. The
-//! other two are laws of all leaders.
+//! Partial connectivity: the constrained election of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), with 3 and 5 members. The tests that
+//! all leader-based engines share cover the other 2 scenarios.
 
 use testkit::protocol::{Links, one_timeout, two_timeouts};
 
 use super::Cluster;
 
-/// Constrained: all reach one hub only, and it lacks what the others hold. The old leader is gone; or the hub still hears it, and
-/// waits until that one notices that it has no quorum.
+/// Every member reaches only one hub, which lacks the newest entries. Either the old leader is down, or the hub still follows it until the
+/// old leader loses its quorum check.
 #[test]
 #[ignore = "takes long"]
 fn a_hub_that_lacks_the_newest_entries_comes_to_lead() {

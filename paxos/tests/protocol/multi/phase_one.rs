@@ -1,4 +1,4 @@
-//! How a new leader recovers the proposals of earlier ones.
+//! Phase 1: a new leader recovers the proposals of earlier leaders.
 
 use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Role};
 use quorate_paxos::{Body, Options};
@@ -8,7 +8,7 @@ use crate::multi::{
     voters, windowed,
 };
 
-/// Node 1 is to lead a cluster of three, with so many promises, and the logs hold these: (node, slot, ballot).
+/// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their logs as (node, slot, ballot).
 fn left_behind(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
     let options = Options::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
@@ -40,7 +40,7 @@ fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
     }
 }
 
-/// OCons PR #21 merged logs as wholes. What counts is the ballot at each slot, not which log is longer or newer.
+/// OCons PR #21 merged whole logs. The ballot in each slot counts, not which log is longer or newer.
 #[test]
 fn values_are_chosen_slot_by_slot_and_not_log_by_log() {
     let mut logs = vec![(2, 9, ballot(2, 2))];
@@ -54,7 +54,7 @@ fn values_are_chosen_slot_by_slot_and_not_log_by_log() {
     assert_eq!((cluster.shape(1).as_str(), cluster.commit(1)), ("nnnnCCCCCn", 10));
 }
 
-/// paxi has `TODO nil gap?` here: the log would stop for ever at the hole.
+/// paxi has `TODO nil gap?` here: its log would stall for ever at the hole.
 #[test]
 fn a_hole_left_by_a_lost_accept_becomes_a_no_op() {
     let mut cluster = Cluster::led(3);
@@ -72,13 +72,13 @@ fn a_hole_left_by_a_lost_accept_becomes_a_no_op() {
     cluster.elect_without(2, &[1]);
     cluster.settle_without(&[1]);
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("nCnCn", 5));
-    // The old leader comes back with what it had at slot 3, which was not chosen.
+    // The old leader returns with its value in slot 3, which was not chosen.
     cluster.restart(1);
     cluster.run(timing().heartbeat * 4);
     assert_eq!((cluster.shape(1).as_str(), cluster.commit(1)), ("nCnCn", 5));
 }
 
-/// paxi's acceptor skips committed and compacted slots in its report, and a new leader then fills them anew.
+/// paxi's acceptor omits committed and compacted slots from its report, and a new leader then overwrites them.
 #[test]
 fn what_is_chosen_and_compacted_is_reported_as_chosen_and_not_as_empty() {
     let mut cluster = Cluster::led(3);
@@ -98,7 +98,7 @@ fn what_is_chosen_and_compacted_is_reported_as_chosen_and_not_as_empty() {
     assert_eq!((cluster.role(3), cluster.commit(3)), (Role::Leader, 6));
 }
 
-/// frankenpaxos: `nextSlot = maxSlot + 1` with nothing open and everything trimmed starts at 0.
+/// frankenpaxos: `nextSlot = maxSlot + 1` restarts at 0 if no slot is open and the whole log is compacted.
 #[test]
 fn the_first_free_slot_lies_above_all_that_is_chosen() {
     let mut cluster = Cluster::led(3);
@@ -114,7 +114,7 @@ fn the_first_free_slot_lies_above_all_that_is_chosen() {
     assert_eq!((cluster.last(2), cluster.commit(2)), (12, 12));
 }
 
-/// Recovered values beyond the window: the window slides, and no slot goes to a client that was not looked at.
+/// Values to recover lie beyond the window. While the window slides, no client gets a slot that phase 1 has not covered.
 #[test]
 fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
     let mut cluster = windowed(3, 2);
@@ -125,7 +125,7 @@ fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
     while cluster.role(1) != Role::Leader {
         assert!(cluster.last(1) <= cluster.commit(1) + 2, "no more than the window is open");
         cluster.turn_where(|packet| packet.to != 3);
-        cluster.propose(1); // refused until it serves
+        cluster.propose(1); // rejected until recovery is complete
         rounds += 1;
         assert!(rounds < 100, "it never gets there");
     }
@@ -137,7 +137,7 @@ fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
     }
 }
 
-/// Repeated promises count once, and promises for an earlier ballot not at all.
+/// Duplicate promises count once, and promises for another ballot do not count.
 #[test]
 fn voters_are_counted_and_not_their_answers() {
     let mut cluster = Cluster::new(5);
@@ -155,7 +155,7 @@ fn voters_are_counted_and_not_their_answers() {
     assert_eq!((cluster.role(1), cluster.last(1)), (Role::Candidate, 0), "of other ballots");
 }
 
-/// The own log counts like any other, and is read like any other: a value that only the new leader holds is taken up.
+/// The new leader's own log counts and is read like the log of any other voter.
 #[test]
 fn a_value_that_only_the_new_leader_holds_is_taken_up() {
     for slow in [false, true] {
@@ -175,8 +175,8 @@ fn a_value_that_only_the_new_leader_holds_is_taken_up() {
     }
 }
 
-/// restate #2478: the whole open log in one message. Here a report comes in frames, pulled one by one, and no more of it
-/// is held than the limit says.
+/// restate #2478 sent the whole open log in one message. Here a report is requested frame by frame, and the leader buffers no more than
+/// the limit.
 #[test]
 fn a_long_report_comes_in_frames_of_bounded_size() {
     let mut cluster = Cluster::new(3);
@@ -200,7 +200,7 @@ fn a_long_report_comes_in_frames_of_bounded_size() {
     assert!((1..=100).all(|slot| cluster.held(1, slot).map(|entry| entry.kind) == Some(EntryKind::Commands)));
 }
 
-/// A part of a report that was read before the log changed says nothing, and is asked for again.
+/// A report part whose entries do not match its header was read before the log changed. The leader ignores it and asks again.
 #[test]
 fn a_report_that_is_not_what_it_says_is_as_good_as_lost() {
     let (mut cluster, entries) = left_behind(2, &[(2, 1, ballot(3, 2))]);
@@ -219,7 +219,7 @@ fn a_report_that_is_not_what_it_says_is_as_good_as_lost() {
     assert_eq!(cluster.held(1, 1).map(value), Some(value(&entries[0])));
 }
 
-/// TigerBeetle PR #364, #1530: a suffix behind a break must not be cut off; it may be chosen.
+/// TigerBeetle PR #364, #1530: entries after a hole must not be truncated, because they may be chosen.
 #[test]
 fn what_was_accepted_behind_a_hole_is_kept() {
     let mut cluster = Cluster::new(3);

@@ -1,4 +1,4 @@
-//! How values are chosen: per slot, by a quorum of members, at one ballot.
+//! Phase 2: values are chosen per slot, by a quorum of members, at one ballot.
 
 use consensus_api::{FlowLimits, Index, Outcome, ReadRound, Refusal, Role};
 use quorate_paxos::Body;
@@ -9,8 +9,7 @@ fn slots(packet: &Packet) -> (u64, u64) {
     if let Body::Accepted { first, last, .. } = packet.message.body { (first.0, last.0) } else { (0, 0) }
 }
 
-/// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. It is chosen out of order, and
-/// applied in order.
+/// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. Slot 4 is chosen out of order, and applied in order.
 #[test]
 fn slot_four_is_chosen_before_slot_three_and_applied_after_it() {
     let mut cluster = Cluster::led(3);
@@ -33,7 +32,7 @@ fn slot_four_is_chosen_before_slot_three_and_applied_after_it() {
     assert_eq!((cluster.commit(1), cluster.member(1).applied), (4, Index(4)));
 }
 
-/// oxia #1239, iggy #4073: an acknowledgement of the second message taken for one of the first, too.
+/// oxia #1239, iggy #4073: the acknowledgement of the second message was also counted for the first message.
 #[test]
 fn an_acknowledgement_speaks_of_no_slot_below_a_gap() {
     let mut cluster = Cluster::led(3);
@@ -49,7 +48,7 @@ fn an_acknowledgement_speaks_of_no_slot_below_a_gap() {
     assert_eq!(cluster.commit(1), 3, "what was lost is sent again");
 }
 
-/// The leader's own vote is one of the quorum, and like all others it counts once it is durable.
+/// The leader's own vote is part of the quorum, and like every vote it counts only once it is durable.
 #[test]
 fn the_leaders_own_vote_counts_once_it_is_durable() {
     let mut cluster = Cluster::led(3);
@@ -63,7 +62,7 @@ fn the_leaders_own_vote_counts_once_it_is_durable() {
     assert_eq!(cluster.commit(1), 2);
 }
 
-/// Copies of an acknowledgement, and those of an earlier ballot, choose nothing.
+/// Duplicate acknowledgements and acknowledgements of another ballot do not count.
 #[test]
 fn acknowledgements_are_counted_by_member_and_by_ballot() {
     let mut cluster = Cluster::led(5);
@@ -87,7 +86,7 @@ fn acknowledgements_are_counted_by_member_and_by_ballot() {
     assert_eq!(cluster.commit(1), 1, "no member accepted what was not proposed");
 }
 
-/// trex fixed this: a follower holds the old leader's value in a slot that the new leader's value was chosen in.
+/// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new leader's value was chosen.
 #[test]
 fn a_follower_believes_an_announcement_only_of_what_this_leader_proposed() {
     let mut cluster = Cluster::led(3);
@@ -97,13 +96,13 @@ fn a_follower_believes_an_announcement_only_of_what_this_leader_proposed() {
     cluster.complete_writes(3);
     cluster.drop_all();
     cluster.crash(1);
-    // Node 2 gets node 1's promise after a restart that lost slot 2, and something else chosen there.
+    // Node 1 restarts without slot 2 and promises node 2's ballot, so a different value is chosen in that slot.
     cluster.restart(1);
     assert_eq!(cluster.last(1), 1);
     cluster.elect_without(2, &[3]);
     cluster.write_without(2, 1, &[3]);
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("nnC", 3));
-    // Node 3 missed all of it, and hears only how far everything is chosen.
+    // Node 3 missed all of that, and receives only the commit index.
     cluster.fire(2);
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::Heartbeat(_)) && packet.to == 3);
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "nC"));
@@ -112,7 +111,7 @@ fn a_follower_believes_an_announcement_only_of_what_this_leader_proposed() {
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (3, "nnC"));
 }
 
-/// A slot that is known to be chosen is not written again; a proposer learns that it is chosen.
+/// A slot that is known to be chosen is not rewritten. The proposer gets the commit index instead.
 #[test]
 fn a_proposal_in_a_chosen_slot_is_answered_with_how_far_slots_are_chosen() {
     let mut cluster = Cluster::led(3);
@@ -129,8 +128,7 @@ fn a_proposal_in_a_chosen_slot_is_answered_with_how_far_slots_are_chosen() {
     assert_eq!(cluster.held(2, 2), held.as_ref());
 }
 
-/// Frames and bytes on their way to a member that does not answer stay within their limits, and one lost frame delays
-/// no member for long.
+/// The frames and bytes in flight to an unresponsive member stay within their limits, and a lost frame delays no member for long.
 #[test]
 fn what_is_on_its_way_is_bounded_and_what_is_lost_is_sent_again() {
     let mut cluster = Cluster::new(3);
@@ -147,7 +145,7 @@ fn what_is_on_its_way_is_bounded_and_what_is_lost_is_sent_again() {
     assert_eq!(cluster.shape(2), cluster.shape(1));
 }
 
-/// Proposals of an earlier leader may be chosen or not. Once the barrier is chosen their outcome is unknown, and both leaders report that.
+/// An earlier leader's proposals may or may not be chosen. Once the new barrier is chosen, both leaders report their outcome as unknown.
 #[test]
 fn what_an_earlier_leader_left_is_given_up_once_the_barrier_is_chosen() {
     let mut cluster = Cluster::led(3);

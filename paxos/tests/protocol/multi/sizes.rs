@@ -1,17 +1,17 @@
-//! Settings that must be the same on all members: the window, which determines the voters of a slot, and the sizes of quorums, which must
-//! intersect. A member with others cannot vote, and reports why.
+//! Settings that must be equal on all members: the window, which determines the voters of a slot, and the quorum sizes, which must intersect.
+//! A member with different settings cannot vote, and reports the reason.
 
 use consensus_api::{Engine, Generation, Index, LogSummary, Setup};
 use quorate_paxos::{Body, MultiPaxos, Options};
 
 use crate::multi::{Ballots, Cluster, ballot, leader_info, sizes, timing, voters};
 
-/// Majorities, in windows of sixteen slots.
+/// Returns a configuration with majority quorums and a window of 16 slots.
 fn usual() -> Options {
     Options::default().window_entries_max(16)
 }
 
-/// The same with quorums of these sizes.
+/// Returns a configuration with these quorum sizes and a window of 16 slots.
 fn flexible(promises: usize, acceptances: usize) -> Options {
     usual().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
 }
@@ -20,14 +20,13 @@ fn five(options: Options) -> Cluster {
     Cluster::with_options(voters(1..=5), options, 1)
 }
 
-/// Why a member does not start again with these options.
+/// Returns the error with which member `id` fails to restart under `options`.
 fn refusal(cluster: &Cluster, id: u64, options: Options) -> String {
     let started = cluster.recover(Setup { options, ..cluster.setup(id) });
     started.expect_err("it does not start").to_string()
 }
 
-/// A member that was given another window, or other quorums, agrees to nothing and promises nothing; and stops when it hears
-/// a leader.
+/// A member with a different window or different quorums grants no pre-vote and no promise, and stops on a leader's heartbeat.
 #[test]
 fn a_member_with_another_window_takes_no_part() {
     let mut other_quorums = sizes(16);
@@ -47,8 +46,8 @@ fn a_member_with_another_window_takes_no_part() {
     }
 }
 
-/// A write that two of five have accepted, while four elect. Were two to elect from the next start on, they might be two others:
-/// each pair of sizes meets, but not the one from before and the one from after.
+/// 2 of 5 members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members. Each
+/// pair of sizes intersects, but the old phase 2 quorum and the new phase 1 quorum do not.
 #[test]
 fn no_node_restarts_with_other_quorums() {
     let mut cluster = five(flexible(4, 2));
@@ -66,7 +65,7 @@ fn no_node_restarts_with_other_quorums() {
     }
 }
 
-/// The first release took any window, and what a cluster was begun with cannot change.
+/// The first release accepted any window, and the window of an existing cluster cannot change.
 #[test]
 fn a_cluster_that_was_begun_with_a_larger_window_than_is_allowed_now_starts_again() {
     const LARGE: u64 = 2_000_000;
@@ -86,8 +85,8 @@ fn a_cluster_that_was_begun_with_a_larger_window_than_is_allowed_now_starts_agai
     assert!(start(LARGE, &LogSummary::default()).is_err(), "a new one needs no more than a million");
 }
 
-/// Two of five were started with other quorums: two promises would do for them. They do not campaign, and stop; the others continue.
-/// Started with the quorums of the others, they vote again.
+/// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the other members continue. After a restart
+/// with the correct quorums, they vote again.
 #[test]
 fn a_minority_with_other_quorums_stops_and_does_no_harm() {
     let mut cluster = five(usual());
@@ -109,7 +108,7 @@ fn a_minority_with_other_quorums_stops_and_does_no_harm() {
     assert!([4, 5].into_iter().all(|id| cluster.commit(id) > 0));
 }
 
-/// If no majority has the same quorums, there is no leader, and the nodes have to report the cause.
+/// If no majority has the same settings, there is no leader, and the nodes have to report the cause.
 #[test]
 fn members_that_all_differ_say_so() {
     let mut cluster = Cluster::new(2);

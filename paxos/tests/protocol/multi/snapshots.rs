@@ -1,4 +1,4 @@
-//! What snapshots replace, and what they keep.
+//! Installation of snapshots: which state they replace, and which they keep.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorate_paxos::Body;
 
 use crate::multi::{ACCEPT, Ballots, Cluster, PREPARE, Packet, ballot, is_ask, is_order, timing, voters};
 
-/// TigerBeetle PR #364; Raft cuts off what lies behind a snapshot that does not agree. Here it may be chosen.
+/// TigerBeetle PR #364. Raft truncates the entries after a conflicting snapshot; in Paxos those entries may be chosen.
 #[test]
 fn a_snapshot_keeps_the_promise_and_all_that_was_accepted_above_it() {
     let mut cluster = Cluster::new(3);
@@ -60,7 +60,7 @@ fn a_snapshot_below_the_chosen_prefix_changes_nothing() {
     assert_eq!((cluster.commit(1), cluster.engine(1).accepted_at(Index(5))), (6, None));
 }
 
-/// A restart finds the membership where it was written: in the snapshot, or in an entry that is chosen.
+/// A restart recovers the membership from the snapshot, or from a chosen entry.
 #[test]
 fn a_restart_takes_the_membership_from_the_snapshot() {
     let mut cluster = Cluster::new(3);
@@ -73,7 +73,7 @@ fn a_restart_takes_the_membership_from_the_snapshot() {
     assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "what was chosen at a ballot promises it");
 }
 
-/// Delivers everything but requests to take over, which are returned.
+/// Delivers all messages except `TakeOver` requests, and returns those requests.
 fn settle_but_requests(cluster: &mut Cluster) -> Vec<Packet> {
     let mut requests = Vec::new();
     loop {
@@ -85,8 +85,8 @@ fn settle_but_requests(cluster: &mut Cluster) -> Vec<Packet> {
     }
 }
 
-/// Otherwise it continues to lead, and announces the slots of its successor as chosen by itself. A member that holds
-/// its proposals for these slots would apply another value than all others.
+/// A leader that installs its successor's snapshot must step down. Otherwise it would announce the successor's slots as chosen at its own
+/// ballot, and a member that holds the old leader's proposals would apply different values than all other members.
 #[test]
 fn a_snapshot_of_a_successor_ends_a_leadership() {
     let mut cluster = Cluster::new(5);

@@ -1,11 +1,11 @@
-//! Leadership transfer: what Multi-Paxos adds to the laws of all leaders.
+//! Leadership transfer, beyond the properties that all leader-based engines share.
 
 use std::time::Duration;
 
 use crate::multi::{Ballots as _, Cluster, Packet, is_accept, is_commit, is_order, is_prepare, timing};
 
-/// The successor knows that a slot is chosen, and continues above it, without sending it again. A member that lacks the slot, or holds it
-/// from the ballot before, asks for it without waiting for a heartbeat.
+/// The new leader knows that a slot is chosen, and does not propose it again. A member that lacks the slot, or holds it from the previous
+/// ballot, catches up without waiting for a heartbeat.
 #[test]
 fn a_transfer_does_not_wait_for_what_was_chosen_before() {
     for turns in 0..3 {
@@ -29,7 +29,7 @@ fn a_transfer_does_not_wait_for_what_was_chosen_before() {
     }
 }
 
-/// The leader has heard no follower for long, so it has no successor.
+/// A leader without a recent response from any follower has no transfer target.
 #[test]
 fn a_leader_that_hears_no_follower_knows_no_successor() {
     let mut cluster = Cluster::led(3);
@@ -53,7 +53,7 @@ fn a_request_to_take_over_that_comes_late_starts_nothing() {
     assert_eq!((cluster.leader(), cluster.round(3)), (Some(2), 2));
 }
 
-/// The client learns which member leads in the end, also if this member lost an election of its own meanwhile.
+/// The client learns which member finally leads, even if the old leader lost an election of its own meanwhile.
 #[test]
 fn a_ballot_that_came_to_nothing_leaves_no_client_without_an_answer() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,4 @@
-//! What an acceptor without a leader may send.
+//! Acceptor rules that are specific to leaderless Paxos.
 
 use consensus_api::{Generation, Index};
 use quorate_paxos::single::Body;
@@ -21,7 +21,7 @@ fn a_promise_names_the_ballot_at_which_the_value_was_accepted() {
     assert_eq!(cluster.packets.remove(0).entries, [entry]);
 }
 
-/// A proposer that is behind would only disturb the others: the acceptor sends it to learn first.
+/// A lagging proposer would only disrupt the other proposers, so the acceptor responds with its commit index instead of a promise.
 #[test]
 fn a_chosen_slot_is_promised_to_nobody() {
     let mut cluster = Cluster::met(3);
@@ -36,7 +36,7 @@ fn a_chosen_slot_is_promised_to_nobody() {
     assert_eq!(cluster.engine(2).accepted_at(Index(1)), Some(promised), "what is chosen stays");
 }
 
-/// An acceptor ignores messages in the name of another node, and entries that no log can hold.
+/// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries that no log can hold.
 #[test]
 fn a_message_in_anothers_name_changes_nothing() {
     let mut cluster = Cluster::new(3);

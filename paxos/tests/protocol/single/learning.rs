@@ -1,11 +1,11 @@
-//! How members find out what is chosen.
+//! Catch-up: members learn which values are chosen.
 
 use consensus_api::{Engine, Index};
 use quorate_paxos::single::{Body, Won};
 
 use super::{Ballots, Cluster, ballot, is_accept, is_chosen, is_learn, timing};
 
-/// The proposer's announcement is lost: a member that lacks entries learns so from any other, and asks for them.
+/// The proposer's announcement is lost. The lagging member gets the commit index from another member, and requests the entries.
 #[test]
 fn who_missed_the_announcement_learns_from_anyone() {
     let mut cluster = Cluster::met(3);
@@ -16,7 +16,7 @@ fn who_missed_the_announcement_learns_from_anyone() {
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));
 }
 
-/// After a crash of all members none knows what is chosen. One of them recovers slot after slot, without a pause between them.
+/// After a crash of all members, no member knows the commit index. One member recovers slot after slot, without a backoff between slots.
 #[test]
 fn entries_of_an_earlier_incarnation_are_recovered_without_a_pause() {
     let mut cluster = Cluster::met(3);
@@ -27,7 +27,7 @@ fn entries_of_an_earlier_incarnation_are_recovered_without_a_pause() {
     assert!(cluster.ids().iter().all(|id| cluster.commit(*id) == 20));
 }
 
-/// A member that was away gets the missing entries in frames of bounded size.
+/// A member that was down receives the missing entries in frames of bounded size.
 #[test]
 fn a_member_that_was_away_catches_up_in_frames() {
     let mut cluster = Cluster::met(3);
@@ -41,7 +41,7 @@ fn a_member_that_was_away_catches_up_in_frames() {
     assert_eq!((cluster.commit(3), cluster.shape(3)), (20, "C".repeat(20)));
 }
 
-/// The value of an earlier ballot may not be what a later one chose: only the same ballot, or a higher one, counts.
+/// The value of an earlier ballot may differ from the value that a later ballot chose. Only the same or a higher ballot counts.
 #[test]
 fn an_announcement_counts_for_values_of_its_ballot_only() {
     let mut cluster = Cluster::new(3);
@@ -57,7 +57,7 @@ fn an_announcement_counts_for_values_of_its_ballot_only() {
     assert_eq!(cluster.commit(1), 1);
 }
 
-/// An announcement covers all slots that a ballot has won, so the next one replaces a lost one.
+/// An announcement covers all slots that its ballot has won, so the next announcement replaces a lost announcement.
 #[test]
 fn a_lost_announcement_is_made_up_for_by_the_next() {
     let mut cluster = Cluster::met(3);
@@ -82,7 +82,7 @@ fn a_lost_announcement_is_made_up_for_by_the_next() {
     assert!(!cluster.packets.iter().any(is_learn));
 }
 
-/// Entries that are in no log come as a snapshot. A member cannot know whether its own value is in it, so it does not propose it again.
+/// A member cannot know whether a snapshot contains its own value, so it does not propose the value again.
 #[test]
 fn a_value_that_may_be_in_a_snapshot_is_not_proposed_again() {
     let mut cluster = Cluster::met(3);
@@ -103,7 +103,7 @@ fn a_value_that_may_be_in_a_snapshot_is_not_proposed_again() {
     assert!(cluster.committed.values().all(|entry| entry.proposal != mine));
 }
 
-/// TigerBeetle PR #364 cut a suffix that may have been chosen. A snapshot takes the place of what it covers, and no more.
+/// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the slots that it covers.
 #[test]
 fn a_snapshot_leaves_what_was_accepted_above_it() {
     let mut cluster = Cluster::met(3);

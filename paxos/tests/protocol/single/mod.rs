@@ -1,5 +1,4 @@
-//! The leaderless log, role by role: each test is an incident, named after what it shows. Where another implementation
-//! shipped the bug, its report is cited.
+//! Leaderless Paxos scenarios, grouped by topic. A test cites the bug report if another implementation shipped the bug.
 
 mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
@@ -26,13 +25,13 @@ pub(crate) type Packet = testkit::protocol::Packet<Message>;
 pub(crate) const ACCEPT: Body = Body::Accept { won: Won { first: Index::ZERO, last: Index::ZERO } };
 pub(crate) const PREPARE: Body = Body::Prepare { slot: Index(1) };
 
-/// Helpers for the leaderless log only.
+/// Extension methods of the test cluster for leaderless Paxos.
 pub(crate) trait Ballots {
-    /// So many members that have heard of each other, and take proposals.
+    /// Returns a cluster of `count` members that have exchanged their first messages and accept proposals.
     fn met(count: u64) -> Self;
-    /// All members exchange their first messages.
+    /// Makes all members exchange their first messages.
     fn greet(&mut self);
-    /// Hands a message to a member, as if it had come over the network.
+    /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);
 }
 
@@ -57,7 +56,7 @@ impl Ballots for Cluster {
     }
 }
 
-/// A value of node 1 that node 1 and the others given have accepted. No member knows whether it is chosen.
+/// Has node 1 propose a value that only node 1 and `others` accept. No member knows whether the value is chosen.
 pub(crate) fn half_done(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     let proposal = cluster.propose(1);
     cluster.complete_writes(1);

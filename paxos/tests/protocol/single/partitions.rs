@@ -1,6 +1,5 @@
-//! Partial connectivity: the three cases of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), on three members and
-//! five. There are no elections, so the tests check which members can write: every member that reaches a quorum, at once; and no
-//! other.
+//! Partial connectivity: the 3 scenarios of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), with 3 and 5 members. There are no elections,
+//! so the tests check that exactly the members that reach a quorum can write, and without a long delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,8 +8,8 @@ use testkit::protocol::Links;
 
 use super::{Ballots, Cluster, timing};
 
-/// Whether each member can write, one after the other from the moment on in which links break, and how long the slowest of
-/// those that can took. The members that reach most come first.
+/// Has each member propose in turn over `links`, starting with the best connected. Returns for each member whether its write succeeded,
+/// and the highest latency of the successful writes.
 fn who_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     let mut slowest = Duration::ZERO;
     let mut members = cluster.ids();
@@ -30,7 +29,7 @@ fn who_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     (writes.into_values().collect(), slowest)
 }
 
-/// Everything heals, and all hold the same.
+/// Heals the network, and asserts that all members converge.
 fn heals(cluster: &mut Cluster) {
     cluster.run(timing().election_timeout_max * 2);
     let (commit, shape) = (cluster.commit(1), cluster.shape(1));
@@ -39,13 +38,13 @@ fn heals(cluster: &mut Cluster) {
     );
 }
 
-/// Quorum loss: all members reach only one hub. It alone reaches a quorum, and writes as before.
+/// Quorum loss: every member reaches only one hub. The hub reaches a quorum, and keeps writing.
 #[test]
 fn the_hub_writes_when_it_alone_reaches_a_quorum() {
     for count in [3, 5] {
         let mut cluster = Cluster::met(count);
         let (writes, slowest) = who_writes(&mut cluster, &Links::star(1, 2..=count));
-        // Of three, each arm is a quorum with the hub.
+        // With 3 members, each spoke forms a quorum with the hub.
         let expected: Vec<bool> = (1..=count).map(|id| id == 1 || count == 3).collect();
         assert_eq!(writes, expected, "{count} members");
         assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");
@@ -53,7 +52,7 @@ fn the_hub_writes_when_it_alone_reaches_a_quorum() {
     }
 }
 
-/// Constrained: the hub missed the newest entries, which only members that no longer reach a quorum hold.
+/// Constrained election: the hub missed the newest entries, and the members that hold them no longer reach a quorum.
 #[test]
 fn a_hub_that_lags_learns_and_goes_on() {
     for count in [3, 5] {
@@ -69,7 +68,7 @@ fn a_hub_that_lags_learns_and_goes_on() {
     }
 }
 
-/// Chained: each reaches its neighbours only. A member that reaches a quorum writes. There is no leader to depose.
+/// Chained: every member reaches only its neighbours. A member that reaches a quorum can write, and there is no leader to depose.
 #[test]
 fn in_a_chain_a_node_that_reaches_a_quorum_writes() {
     for count in [3, 5] {

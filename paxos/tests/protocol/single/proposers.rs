@@ -1,4 +1,4 @@
-//! How a value comes to be chosen, and what becomes of two that compete for a slot.
+//! Proposers: getting a value chosen, and competition for a slot.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use super::{
     log_of, timing, value, voters,
 };
 
-/// The slot in which a proposal is chosen.
+/// Returns the slots in which `proposal` is chosen.
 fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
     let chosen = cluster.committed.iter().filter(|(_, entry)| entry.proposal == proposal);
     chosen.map(|(slot, _)| slot.0).collect()
 }
 
-/// A promise holds for all slots: until another member begins a ballot, each further value takes one round.
+/// A promise covers all slots. Until another member starts a ballot, each further value takes 1 round trip.
 #[test]
 fn a_winner_needs_no_further_phase_one_until_another_writes() {
     let mut cluster = Cluster::met(3);
@@ -34,7 +34,7 @@ fn a_winner_needs_no_further_phase_one_until_another_writes() {
     assert_eq!((cluster.commit(1), cluster.engine(1).promised()), (7, ballot(2, 2)));
 }
 
-/// A member proposes one value at a time. It refuses others, and the node proposes them again.
+/// A member proposes one value at a time. It rejects further values, which the node proposes again later.
 #[test]
 fn a_member_proposes_one_value_at_a_time() {
     let mut cluster = Cluster::met(3);
@@ -62,7 +62,7 @@ fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
         cluster.propose(1);
         cluster.complete_writes(1);
         cluster.take(is_nack);
-        // Its first ballot is too low; the refusals say so. The next one asks all members again.
+        // Node 1's first ballot is too low and is rejected. Its next ballot asks all members again.
         cluster.settle();
         let mut asked = false;
         while !asked {
@@ -81,7 +81,7 @@ fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
     }
 }
 
-/// A rival may have proposed this member's value. If the member proposed it again in the next slot, it would be chosen twice.
+/// A competing proposer may have adopted this member's value. Proposing the value again in the next slot would get it chosen twice.
 #[test]
 fn a_value_that_a_rival_took_up_is_not_proposed_again() {
     let mut cluster = Cluster::met(3);
@@ -92,14 +92,14 @@ fn a_value_that_a_rival_took_up_is_not_proposed_again() {
     assert!(cluster.ids().iter().all(|id| cluster.engine(*id).takes_proposals()));
 }
 
-/// Losing an attempt says nothing of the slot: it is proposed in the next one once this one is learnt to hold another.
+/// A lost attempt reveals nothing about the slot. The value moves to the next slot only once the first slot is known to hold another value.
 #[test]
 fn a_loser_goes_on_only_once_it_has_learnt_what_the_slot_holds() {
     let mut cluster = Cluster::met(3);
     let mine = cluster.propose(1);
     let theirs = cluster.propose(2);
     cluster.complete_all_writes();
-    // Node 2's ballot is the higher one, and node 1 hears nothing of how it ends.
+    // Node 2 has the higher ballot, and node 1 receives nothing about the outcome.
     for _ in 0..6 {
         cluster.deliver_only(|packet| packet.to != 1 && packet.from != 1);
         cluster.complete_writes(2);
@@ -114,8 +114,8 @@ fn a_loser_goes_on_only_once_it_has_learnt_what_the_slot_holds() {
     assert_eq!((slots_of(&cluster, mine), slots_of(&cluster, theirs)), (vec![2], vec![1]));
 }
 
-/// phxpaxos #145; libpaxos gives every proposer the same first ballot for ever. Nothing leaves before the own promise is
-/// durable, so a crash cannot make anyone begin the same ballot twice.
+/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
+/// so a crash cannot make a member start the same ballot twice.
 #[test]
 fn a_ballot_is_begun_once_whatever_a_crash_takes() {
     let mut cluster = Cluster::met(3);
@@ -135,7 +135,7 @@ fn a_ballot_is_begun_once_whatever_a_crash_takes() {
     assert!(cluster.packets.is_empty(), "promises of the earlier ballot count for nothing");
 }
 
-/// Votes are members, not messages: what comes twice counts once.
+/// A quorum counts members, not messages.
 #[test]
 fn repeated_answers_make_no_quorum() {
     let mut cluster = Cluster::met(5);
@@ -156,7 +156,7 @@ fn repeated_answers_make_no_quorum() {
     assert_eq!(cluster.commit(1), 1, "two of five have accepted");
 }
 
-/// A proposer crashes half way. The others finish its proposal, though they have none of their own.
+/// A proposer crashes during phase 2. The other members finish its proposal, although they have nothing to propose themselves.
 #[test]
 fn what_a_dead_proposer_left_is_finished() {
     let mut cluster = Cluster::met(3);
@@ -167,7 +167,7 @@ fn what_a_dead_proposer_left_is_finished() {
     assert_eq!(slots_of(&cluster, proposal), [1]);
 }
 
-/// The only holder of the value crashes after its promise: the others may choose another value, at a higher ballot.
+/// The only holder of a value crashes after its promise. The other members may then choose another value at a higher ballot.
 #[test]
 fn a_value_whose_holder_is_gone_is_not_waited_for() {
     let mut cluster = Cluster::new(3);
@@ -178,7 +178,7 @@ fn a_value_whose_holder_is_gone_is_not_waited_for() {
     cluster.complete_writes(1);
     cluster.settle_without(&[2]);
     cluster.drop_all();
-    // The first ballot was too low. With the next one node 3 promises, and dies.
+    // The first ballot was too low. Node 3 promises the next ballot, and crashes.
     while !cluster.packets.iter().any(is_promise) {
         cluster.fire(1);
         cluster.complete_writes(1);
@@ -195,7 +195,7 @@ fn a_value_whose_holder_is_gone_is_not_waited_for() {
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));
 }
 
-/// Lamport 2001, section 2.4: two proposers could outbid each other for ever. They take turns.
+/// Lamport 2001, section 2.4: two proposers could preempt each other for ever. The round-robin backoff prevents that.
 #[test]
 fn duels_end() {
     let mut slowest = Duration::ZERO;
@@ -204,7 +204,7 @@ fn duels_end() {
         let mut cluster = Cluster::founded(voters(1..=3), seed);
         cluster.greet();
         let all: BTreeSet<ProposalId> = [1, 2, 3].map(|id| cluster.propose(id)).into();
-        // Symmetric: each message and each write takes one millisecond.
+        // Symmetric timing: each message and each write takes 1 ms.
         let mut passed = Duration::ZERO;
         while cluster.committed.values().filter(|entry| all.contains(&entry.proposal)).count() < 3 {
             let before = cluster.packets.len();
@@ -220,7 +220,7 @@ fn duels_end() {
     assert!(slowest <= Duration::from_millis(50), "the slowest of {duels} duels of three took {slowest:?}");
 }
 
-/// Without a quorum a proposal is refused, so that it cannot be chosen much later.
+/// Without a reachable quorum, a proposal is rejected, so that it cannot be chosen much later.
 #[test]
 fn without_a_quorum_near_nothing_is_taken() {
     let mut cluster = Cluster::met(3);

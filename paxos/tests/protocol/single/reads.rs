@@ -32,7 +32,7 @@ fn a_read_needs_answers_of_a_quorum_that_were_given_after_it_began() {
     assert_eq!(cluster.answer(2, 2), Some(Ok(0)));
 }
 
-/// tsoracle #224: numbers that begin again after a restart let answers to an earlier incarnation through.
+/// tsoracle #224: request ids that restart with the process let responses to an earlier incarnation through.
 #[test]
 fn answers_to_an_earlier_incarnation_are_ignored() {
     let mut cluster = Cluster::met(3);
@@ -49,17 +49,17 @@ fn answers_to_an_earlier_incarnation_are_ignored() {
     assert_eq!(cluster.answer(2, 2), Some(Ok(1)));
 }
 
-/// CASSANDRA-12126; scylladb #6299: a read that saw the value, then one that did not. Whatever the first reader's quorum
-/// says, the second agrees with it.
+/// CASSANDRA-12126; scylladb #6299: one read saw a value, and a later read did not. The second read must agree with the first, whichever
+/// quorum the first read used.
 #[test]
 fn a_read_finishes_what_is_half_done_before_it_answers() {
     let mut cluster = Cluster::met(3);
     half_done(&mut cluster, &[]);
-    // A read at {2, 3} sees nothing of it, and need not.
+    // A read at the quorum {2, 3} does not see the value, and need not.
     cluster.read(2, 1);
     cluster.settle_without(&[1]);
     assert_eq!(cluster.answer(2, 1), Some(Ok(0)));
-    // One at {1, 2} sees it. It is answered once it is chosen, and from then on all members see it.
+    // A read at the quorum {1, 2} sees the value, and completes once the value is chosen. From then on, all members see the value.
     cluster.read(2, 2);
     cluster.settle_without(&[3]);
     cluster.run_without(timing().election_timeout_max, &[3]);
@@ -70,7 +70,7 @@ fn a_read_finishes_what_is_half_done_before_it_answers() {
     assert_eq!(cluster.answer(3, 3), Some(Ok(1)));
 }
 
-/// The same when the proposer is gone, and the one that read it goes too.
+/// A reader finishes the write of a crashed proposer. The value stays visible after the other acceptor crashes too.
 #[test]
 fn a_reader_finishes_for_a_proposer_that_is_gone() {
     let mut cluster = Cluster::met(3);
@@ -86,7 +86,7 @@ fn a_reader_finishes_for_a_proposer_that_is_gone() {
     assert_eq!(cluster.answer(1, 2), Some(Ok(1)));
 }
 
-/// omnipaxos before 0.2.4: a member that was cut off answered from its own state.
+/// omnipaxos before 0.2.4: a partitioned member served reads from its own state.
 #[test]
 fn a_member_that_is_cut_off_answers_nothing() {
     let mut cluster = Cluster::met(3);
@@ -98,7 +98,7 @@ fn a_member_that_is_cut_off_answers_nothing() {
     assert_eq!(cluster.commit(2), 2);
 }
 
-/// One round serves all waiting reads.
+/// One poll serves all waiting reads.
 #[test]
 fn many_reads_share_a_question() {
     let mut cluster = Cluster::met(3);

@@ -1,15 +1,15 @@
-//! Members that propose all the time, concurrently.
+//! Fairness between members that all propose continuously.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Ballots, Cluster};
 
-/// How long a packet takes.
+/// The one-way network latency.
 const HOP: Duration = Duration::from_micros(100);
 
-/// How many values of each member are chosen in a second, if each proposes the next one at once. A write takes `hops` times as long as a
-/// packet.
+/// Returns the number of values that each member gets chosen in 1 s, if each proposes its next value at once. A write takes `hops` times
+/// the network latency.
 fn turns_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     let mut cluster = Cluster::met(members);
     let mut wanted: BTreeMap<_, _> = cluster.ids().into_iter().map(|id| (id, cluster.propose(id))).collect();
@@ -31,8 +31,8 @@ fn turns_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     turns
 }
 
-/// If the loser waits longer, the winner wins for ever: of two members on disks that take 5 ms, one had nothing chosen in a second. The
-/// engine does not know how long a write takes.
+/// A backoff that grows with each defeat would starve the loser: with 2 members and 5 ms writes, one member would get nothing chosen in 1 s.
+/// The engine does not know the write latency in advance.
 #[test]
 #[ignore = "takes long"]
 fn each_has_its_turn() {

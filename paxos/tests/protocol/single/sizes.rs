@@ -1,5 +1,5 @@
-//! The sizes of quorums, which have to be the same on all members. Without a leader every message names them, and a member with others
-//! counts as unreachable.
+//! Quorum sizes, which must be equal on all members. In leaderless Paxos every message carries them, and a member with different sizes is
+//! treated as unreachable.
 
 use consensus_api::{Generation, Index, Setup};
 use quorate_paxos::Quorums;
@@ -11,7 +11,7 @@ fn options(promises: usize, acceptances: usize) -> Options {
     Options::default().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
 }
 
-/// Members 4 and 5 of five were given other quorums than the rest.
+/// Returns 5 members, of which nodes 4 and 5 have different quorum sizes than the rest.
 fn two_that_differ() -> Cluster {
     let mut cluster = Cluster::new(5);
     for id in [4, 5] {
@@ -41,7 +41,7 @@ fn a_node_with_other_quorums_is_not_answered() {
     }
 }
 
-/// Two promises would do for them, and two answers to a read: they must not miss what the others decide.
+/// The minority's phase 1 quorum of 2 would suffice for its own promises and reads, but it must not miss what the majority decides.
 #[test]
 fn a_minority_with_other_quorums_reads_nothing_and_writes_nothing() {
     let mut cluster = two_that_differ();
@@ -56,7 +56,7 @@ fn a_minority_with_other_quorums_reads_nothing_and_writes_nothing() {
     assert_eq!((cluster.answer(4, 1), cluster.last(4)), (None, 0));
 }
 
-/// Once they hear the others they stop, and report the cause. Started with the quorums of the others, they vote again.
+/// The minority stops and reports the cause once it receives the majority's messages. With the correct quorums, it votes again.
 #[test]
 fn a_minority_with_other_quorums_stops_and_does_no_harm() {
     let mut cluster = two_that_differ();
@@ -74,8 +74,7 @@ fn a_minority_with_other_quorums_stops_and_does_no_harm() {
     assert_eq!((cluster.commit(4), cluster.commit(5)), (1, 1));
 }
 
-/// A write that two of five have accepted, while four promise. Were two to promise from the next start on, they might be two
-/// others.
+/// 2 of 5 members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members.
 #[test]
 fn no_node_restarts_with_other_quorums() {
     let mut cluster = Cluster::with_options(voters(1..=5), options(4, 2), 1);
