@@ -164,7 +164,7 @@
 mod acceptor;
 mod ballot_backoff;
 mod chosen;
-mod former;
+mod compat;
 mod log;
 mod multi;
 pub mod pitfalls;
@@ -175,7 +175,7 @@ pub mod single;
 mod start;
 
 #[allow(deprecated, reason = "former names")]
-pub use former::{Sizes, Tidings};
+pub use compat::{Sizes, Tidings};
 pub use multi::{Body, LeaderInfo, Message, MultiPaxos, NOOPS_MAX, Options, Options as MultiPaxosConfig};
 pub use quorum::Quorums;
 pub use quorum_config::QuorumConfig;

@@ -60,9 +60,9 @@ pub use self::config::RegistersConfig;
 use self::driver::{Call, Driver, DriverStatus};
 
 #[allow(deprecated, reason = "former names")]
-mod former;
+mod compat;
 #[allow(deprecated, reason = "former names")]
-pub use former::{Keepers, Times};
+pub use compat::{Keepers, Times};
 
 /// The engine name in log headers and handshakes.
 pub const NAME: EngineName = EngineName("registers");

@@ -1,8 +1,8 @@
 //! Handling of chosen slots that Multi-Paxos and leaderless Paxos share.
 
-pub(crate) mod laws;
+pub(crate) mod invariants;
 mod learner;
-mod supply;
+mod pending_send;
 
 pub(crate) use learner::Learner;
-pub(crate) use supply::{Purpose, Supplies, Supply};
+pub(crate) use pending_send::{Purpose, Supplies, Supply};

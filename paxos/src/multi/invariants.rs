@@ -6,7 +6,7 @@ use consensus_api::{Index, Invariants, Membership, ReadQueue};
 use super::peer::Peer;
 use super::proposer::Leadership;
 use super::{MultiPaxos, State};
-use crate::chosen::laws::{ChosenState, check_quorums};
+use crate::chosen::invariants::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
 

@@ -1,25 +1,25 @@
 //! [`MultiPaxos`]: the engine's state, and the dispatch of events.
 
 mod accepts;
-mod arrivals;
 mod change;
+mod config;
 mod configurations;
+mod dispatch;
 mod election;
 mod following;
 mod invariants;
 mod learner;
 mod messages;
-mod options;
 mod peer;
+mod pending_send;
 mod phase_one;
 mod proposals;
 mod proposer;
+mod quiescence;
 mod reads;
-mod rest;
 mod slots;
 mod snapshot;
 mod start;
-mod supply;
 mod transfer;
 mod watermark;
 
@@ -32,8 +32,8 @@ use consensus_api::{
     Role, Setup, StartError, Time, TrackedLog,
 };
 
+pub use config::Options;
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
-pub use options::Options;
 
 use self::configurations::Configurations;
 use self::election::PreElection;

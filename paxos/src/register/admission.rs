@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Generation, MessageError, NodeId, StoreId, Time};
 
-use super::returning::Supplied;
+use super::rejoin::Supplied;
 use super::{Body, Message, Registers};
 
 /// The progress of this member's disk towards voting.

@@ -23,7 +23,7 @@ mod admission;
 mod bootstrap;
 mod messages;
 mod proposer;
-mod returning;
+mod rejoin;
 mod state;
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use consensus_api::{Index, Invariants};
 
 use super::Paxos;
 use super::proposer::{Attempt, Stage};
-use crate::chosen::laws::{ChosenState, check_quorums};
+use crate::chosen::invariants::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
 

@@ -2,15 +2,15 @@
 //! not know to be chosen. The [crate documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
 
 mod acceptor;
+mod config;
 mod invariants;
 mod learner;
 mod messages;
-mod options;
+mod pending_send;
 mod proposer;
 mod reads;
 mod snapshot;
 mod start;
-mod supply;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -22,8 +22,8 @@ use consensus_api::{
     Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
+pub use config::{Options, PaxosConfig};
 pub use messages::{Body, Message, PollRound, Won};
-pub use options::{Options, PaxosConfig};
 
 use self::proposer::{Attempt, Held, Promised};
 use self::reads::Reads;

@@ -17,7 +17,7 @@ mod noops;
 mod partitions;
 mod phase_one;
 mod phase_two;
-mod sizes;
+mod quorum_config;
 mod snapshots;
 mod transfers;
 

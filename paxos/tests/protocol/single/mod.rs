@@ -4,12 +4,12 @@ mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
 #[path = "../acceptors.rs"]
 mod acceptors_of_both;
+mod fairness;
 mod learning;
 mod partitions;
 mod proposers;
+mod quorum_config;
 mod reads;
-mod rivals;
-mod sizes;
 
 use consensus_api::{Engine, Entry, Generation, Index, ProposalId};
 use quorate_paxos::single::{Body, Message, Won};
