@@ -174,9 +174,10 @@ pub mod register;
 pub mod single;
 mod start;
 
-#[allow(deprecated, reason = "former names")]
-pub use compat::{Sizes, Tidings};
-pub use multi::{Body, LeaderInfo, Message, MultiPaxos, NOOPS_MAX, Options, Options as MultiPaxosConfig};
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use compat::{Options, Sizes, Tidings};
+pub use multi::{Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, NOOPS_MAX};
 pub use quorum::Quorums;
 pub use quorum_config::QuorumConfig;
 pub use single::{Paxos, PaxosConfig};

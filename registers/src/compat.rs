@@ -1,18 +1,18 @@
-//! What had another name in 0.1.0.
+//! Deprecated names, kept so that programs written against earlier releases still compile.
 
 use bytes::Bytes;
 use consensus_api::NodeId;
 
 use crate::{Answer, Change, ChangeId, RegisterError, Registers, RegistersConfig, Timeouts};
 
-/// The options of 0.1.0, for programs that set every field. That is why no field can be added here: [`RegistersConfig`] has all options,
-/// with their ranges.
+/// The predecessor of [`RegistersConfig`]. Programs construct it with a struct literal, so no field can be added.
+#[doc(hidden)]
 #[deprecated(note = "use `RegistersConfig`")]
 #[derive(Clone, Debug)]
 pub struct Keepers {
-    /// The cluster's name: 1 to 64 bytes. Nodes of different clusters refuse each other.
+    /// The cluster's name: 1 to 64 bytes. Nodes of different clusters reject each other.
     pub cluster: String,
-    /// This node.
+    /// The id of this node.
     pub node: NodeId,
     /// All members, this node included. The same on every node, and fixed.
     pub members: Vec<NodeId>,
@@ -21,7 +21,7 @@ pub struct Keepers {
 }
 
 impl Keepers {
-    /// This node and these members, with the default timeouts.
+    /// Creates a configuration with the default timeouts.
     pub fn new<N: Into<NodeId>>(
         cluster: &str,
         node: impl Into<NodeId>,
@@ -40,25 +40,19 @@ impl From<Keepers> for RegistersConfig {
     }
 }
 
-/// The former name of [`Timeouts`].
-#[deprecated(note = "it is called `Timeouts`")]
+#[doc(hidden)]
+#[deprecated(note = "use `Timeouts`")]
 pub type Times = Timeouts;
 
 impl Registers {
-    /// The former name of [`new_change_id`](Self::new_change_id).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `new_change_id`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `new_change_id`")]
     pub fn name_a_change() -> Result<ChangeId, RegisterError> {
         Self::new_change_id()
     }
 
-    /// The former name of [`change_with_id`](Self::change_with_id).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `change_with_id`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `change_with_id`")]
     pub async fn change_as(
         &self,
         key: impl Into<Bytes>,
@@ -68,11 +62,8 @@ impl Registers {
         self.change_with_id(key, id, change).await
     }
 
-    /// The former name of [`retry_change`](Self::retry_change).
-    ///
-    /// # Errors
-    /// As there.
-    #[deprecated(note = "it is called `retry_change`")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `retry_change`")]
     pub async fn change_again(
         &self,
         key: impl Into<Bytes>,

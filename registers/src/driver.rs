@@ -12,7 +12,9 @@ use consensus_api::{
     PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport, TransportEvent,
 };
 use node::{WritePipeline, caught};
-use paxos::register::{Answer, Asked, Body, Change, ChangeId, Ending, Message, Registers, RequestId};
+use paxos::register::{
+    Answer, Body, Change, ChangeId, Message, Registers, Request, RequestId, RequestOutcome,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{REQUESTS_MAX, RegisterError};
@@ -195,7 +197,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         self.asked += 1;
         let request = RequestId(self.asked);
         self.waiting.insert(request, answer);
-        self.core.request(now, key, Asked { request, id, again, change }, &mut self.effects);
+        self.core.request(now, key, Request { request, id, again, change }, &mut self.effects);
     }
 
     fn frame(&mut self, now: Time, from: NodeId, frame: Frame) {
@@ -229,21 +231,21 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         {
             self.log.submit(seq, batch).map_err(failed)?;
         }
-        for note in self.core.take_notes() {
+        for note in self.core.take_warnings() {
             tracing::warn!(node = self.node.0, "{note}");
         }
-        for (request, ending) in self.core.take_endings() {
-            let outcome = match ending {
-                Ending::Done(answer) => Ok(answer),
-                Ending::NotDone => Err(match self.core.obstacle() {
+        for (request, outcome) in self.core.take_outcomes() {
+            let result = match outcome {
+                RequestOutcome::Done(answer) => Ok(answer),
+                RequestOutcome::NotDone => Err(match self.core.non_voting_reason() {
                     Some(problem) => RegisterError::TakesNoPart { problem },
                     None => RegisterError::NotDone,
                 }),
-                Ending::Unknown => Err(RegisterError::Unknown),
-                Ending::Forgotten => Err(RegisterError::Forgotten),
+                RequestOutcome::Unknown => Err(RegisterError::Unknown),
+                RequestOutcome::Forgotten => Err(RegisterError::Forgotten),
             };
             if let Some(answer) = self.waiting.remove(&request) {
-                let _ = answer.send(outcome); // the caller may have been cancelled
+                let _ = answer.send(result); // the caller may have been cancelled
             }
         }
         Ok(())

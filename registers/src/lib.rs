@@ -39,6 +39,8 @@
 //! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be distinguished from the
 //! disk itself, and must never be used: start with an empty disk instead.
 
+#[allow(deprecated, reason = "defines the deprecated names")]
+mod compat;
 mod config;
 mod driver;
 
@@ -59,9 +61,8 @@ pub use paxos::register::{Answer, Change, ChangeId, Timeouts};
 pub use self::config::RegistersConfig;
 use self::driver::{Call, Driver, DriverStatus};
 
-#[allow(deprecated, reason = "former names")]
-mod compat;
-#[allow(deprecated, reason = "former names")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports deprecated names")]
 pub use compat::{Keepers, Times};
 
 /// The engine name in log headers and handshakes.

@@ -30,6 +30,3 @@ options! {
         lease_drift_ppm_max: Option<u32> = [None] in [0 ..= 499_999],
     }
 }
-
-#[doc(no_inline)]
-pub use self::MultiPaxosConfig as Options;

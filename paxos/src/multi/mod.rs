@@ -32,7 +32,7 @@ use consensus_api::{
     Role, Setup, StartError, Time, TrackedLog,
 };
 
-pub use config::Options;
+pub use config::MultiPaxosConfig;
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
 
 use self::configurations::Configurations;
@@ -104,9 +104,9 @@ impl Engine for MultiPaxos {
     const CAPABILITIES: Capabilities =
         Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: true };
     type Message = Message;
-    type Options = Options;
+    type Options = MultiPaxosConfig;
 
-    fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Self, StartError> {
+    fn recover(setup: Setup<MultiPaxosConfig>, outline: &LogSummary) -> Result<Self, StartError> {
         start::recover(setup, outline)
     }
 

@@ -9,7 +9,7 @@ use consensus_api::{
 use super::configurations::Configurations;
 use super::following::Following;
 use super::watermark::Watermark;
-use super::{Message, MultiPaxos, Options, State};
+use super::{Message, MultiPaxos, MultiPaxosConfig, State};
 use crate::chosen::{Learner, Supplies};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
@@ -19,14 +19,17 @@ use crate::start::{acceptor_of, chosen_in, refuse};
 ///
 /// The commit index starts from the snapshot and the watermark, which only ever covers slots that were written too. Higher slots are learnt
 /// from other members, or decided by the next leader.
-pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<MultiPaxos, StartError> {
+pub(super) fn recover(
+    setup: Setup<MultiPaxosConfig>,
+    outline: &LogSummary,
+) -> Result<MultiPaxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
     // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
     let has_begun = outline.hard_state.is_some();
-    let checked = if has_begun { Options::default().window_entries_max } else { window };
+    let checked = if has_begun { MultiPaxosConfig::default().window_entries_max } else { window };
     options.clone().window_entries_max(checked).check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
     let acceptor = acceptor_of(node, outline, QuorumConfig { window, quorums })?;

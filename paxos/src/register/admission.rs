@@ -104,7 +104,7 @@ impl Admission {
 
 impl Registers {
     /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
-    pub fn obstacle(&self) -> Option<String> {
+    pub fn non_voting_reason(&self) -> Option<String> {
         let (node, own) = (self.node, self.admission.store);
         let missing = || self.unheard().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         match &self.admission.stage {
@@ -165,7 +165,7 @@ impl Registers {
         self.unheard().into_iter().for_each(|member| self.ask(member, effects));
         if self.admission.complain_at <= self.now {
             self.admission.complain_at = Time::MAX;
-            self.admission.notes.extend(self.obstacle());
+            self.admission.notes.extend(self.non_voting_reason());
         }
     }
 

@@ -62,7 +62,7 @@ impl Registers {
             Stage::Returning(_) if is_later || is_newer && !is_own => self.begin_return(number, effects),
             Stage::Member if is_newer && !is_own => {
                 self.admission.stage = Stage::Replaced(known);
-                self.admission.notes.extend(self.obstacle());
+                self.admission.notes.extend(self.non_voting_reason());
             }
             Stage::Returning(_) | Stage::Member | Stage::Replaced(_) => {}
         }

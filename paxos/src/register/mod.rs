@@ -12,7 +12,7 @@
 //! * **A change whose condition fails is a read,** and also finishes an unfinished write.
 //! * **A change has an id.** The state records the last [`RECENT_CHANGES_MAX`] ids, and the last id of each member. A client without a
 //!   response retries under the same id, and gets the first outcome instead of changing the state twice. If that outcome is no longer
-//!   recorded, the client gets [`Ending::Forgotten`].
+//!   recorded, the client gets [`RequestOutcome::Forgotten`].
 //! * **A member is tied to its disk.** A replacement disk can vote only after a state transfer from all other members. See `admission.rs`,
 //!   `bootstrap.rs` and `rejoin.rs`.
 //!
@@ -40,6 +40,10 @@ pub use acceptor::{Accepted, Cell};
 pub use messages::{Body, Message};
 pub use state::{Answer, Change, ChangeId, RECENT_CHANGES_MAX, State};
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports deprecated names")]
+pub use crate::compat::{Asked, Ending, Times};
+
 use self::acceptor::Journal;
 use self::admission::Admission;
 use self::proposer::Task;
@@ -51,7 +55,7 @@ pub struct RequestId(pub u64);
 
 /// The outcome of a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Ending {
+pub enum RequestOutcome {
     /// The request was executed.
     Done(Answer),
     /// The request timed out before its change was proposed. The change did not take effect.
@@ -64,7 +68,7 @@ pub enum Ending {
 
 /// A client's request to read or change a register.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct Request {
     /// Identifies the request; unique in this incarnation.
     pub request: RequestId,
     /// Identifies the change across all its retries.
@@ -88,7 +92,7 @@ pub struct Registers {
     /// For each key whose cell is not durable yet, the pending write.
     unsynced: BTreeMap<Bytes, WriteSeq>,
     tasks: BTreeMap<Bytes, Task>,
-    endings: Vec<(RequestId, Ending)>,
+    outcomes: Vec<(RequestId, RequestOutcome)>,
     /// The id of the last quorum read. Starts at a random value.
     looks: u64,
     times: Timeouts,
@@ -100,8 +104,8 @@ pub struct Registers {
 /// Hashes the protocol state for model checking, without times, random numbers and the journal position.
 impl Hash for Registers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, membership, cells, unsynced, tasks, endings, .. } = self;
-        (node, membership, cells, tasks, endings).hash(state);
+        let Self { node, membership, cells, unsynced, tasks, outcomes, .. } = self;
+        (node, membership, cells, tasks, outcomes).hash(state);
         unsynced.keys().for_each(|key| key.hash(state));
     }
 }
@@ -115,10 +119,6 @@ pub struct Timeouts {
     #[doc(alias = "timeout")]
     pub deadline: Duration,
 }
-
-/// The former name of [`Timeouts`].
-#[deprecated(note = "it is called `Timeouts`")]
-pub type Times = Timeouts;
 
 impl Default for Timeouts {
     fn default() -> Self {
@@ -154,7 +154,7 @@ impl Registers {
             journal,
             unsynced: BTreeMap::new(),
             tasks: BTreeMap::new(),
-            endings: Vec::new(),
+            outcomes: Vec::new(),
             looks,
             times,
             now,
@@ -164,7 +164,7 @@ impl Registers {
     }
 
     /// Submits a request. Requests for the same key are executed in order, one at a time.
-    pub fn request(&mut self, now: Time, key: Bytes, asked: Asked, effects: &mut Effects<Message>) {
+    pub fn request(&mut self, now: Time, key: Bytes, asked: Request, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
         self.enqueue(&key, asked);
         self.proceed(&key, effects);
@@ -252,12 +252,12 @@ impl Registers {
     }
 
     /// Returns the outcomes of the requests that have finished since the last call.
-    pub fn take_endings(&mut self) -> Vec<(RequestId, Ending)> {
-        std::mem::take(&mut self.endings)
+    pub fn take_outcomes(&mut self) -> Vec<(RequestId, RequestOutcome)> {
+        std::mem::take(&mut self.outcomes)
     }
 
     /// Returns the operator warnings raised since the last call.
-    pub fn take_notes(&mut self) -> Vec<String> {
+    pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.admission.notes)
     }
 

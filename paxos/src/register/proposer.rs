@@ -10,12 +10,12 @@ use consensus_api::{After, Effects, Generation, NodeId, Time, WriteSeq};
 
 use super::acceptor::Accepted;
 use super::state::{Answer, Change, ChangeId};
-use super::{Asked, Body, Ending, Message, Registers, RequestId};
+use super::{Body, Message, Registers, Request, RequestId, RequestOutcome};
 
 /// The queued requests for one key, and the progress of the first request.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
-    requests: Vec<Request>,
+    requests: Vec<QueuedRequest>,
     stage: Stage,
     /// Time of the next retransmission or attempt.
     due: Time,
@@ -28,7 +28,7 @@ pub(super) struct Task {
 }
 
 #[derive(Clone, Debug)]
-struct Request {
+struct QueuedRequest {
     id: RequestId,
     change_id: ChangeId,
     /// True if the change may have been requested before under the same id.
@@ -71,7 +71,7 @@ impl Task {
 /// Hashes the task without times, and independently of the order of responses.
 impl Hash for Task {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for Request { id, change_id, again, change, proposed, .. } in &self.requests {
+        for QueuedRequest { id, change_id, again, change, proposed, .. } in &self.requests {
             (id, change_id, again, change, proposed).hash(state);
         }
         self.round_seen.hash(state);
@@ -88,13 +88,13 @@ impl Hash for Task {
 }
 
 impl Registers {
-    pub(super) fn enqueue(&mut self, key: &Bytes, asked: Asked) {
-        let Asked { request: id, id: change_id, again, change } = asked;
+    pub(super) fn enqueue(&mut self, key: &Bytes, asked: Request) {
+        let Request { request: id, id: change_id, again, change } = asked;
         let expires = self.now + self.times.deadline;
         let (requests, due) = (Vec::new(), self.now);
         let idle = Task { requests, stage: Stage::Idle, due, round_seen: 0, begun: None, lost: false };
         let task = self.tasks.entry(key.clone()).or_insert(idle);
-        task.requests.push(Request { id, change_id, again, change, proposed: false, expires });
+        task.requests.push(QueuedRequest { id, change_id, again, change, proposed: false, expires });
     }
 
     /// Starts an attempt for the first request, if the task is idle and its backoff has expired.
@@ -235,7 +235,7 @@ impl Registers {
         let ballot = *ballot;
         let applied = state.apply(&request.change, (request.change_id, request.again), node);
         let Ok((state, answer)) = applied else {
-            return self.end_first(key, Ending::Forgotten, effects);
+            return self.end_first(key, RequestOutcome::Forgotten, effects);
         };
         let mut is_answered = false; // respond only once a quorum has accepted the state
         is_answered |= mutated("paxos/register-answered-unfinished") && !answer.changed;
@@ -295,11 +295,11 @@ impl Registers {
 
     /// Completes the first request with `answer`, and starts the next request.
     fn done(&mut self, key: &Bytes, answer: Answer, effects: &mut Effects<Message>) {
-        self.end_first(key, Ending::Done(answer), effects);
+        self.end_first(key, RequestOutcome::Done(answer), effects);
     }
 
     /// Finishes the first request with the given outcome, and starts the next request.
-    fn end_first(&mut self, key: &Bytes, ending: Ending, effects: &mut Effects<Message>) {
+    fn end_first(&mut self, key: &Bytes, outcome: RequestOutcome, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.due, task.lost) = (Stage::Idle, self.now, false);
         if let Some(begun) = task.begun.take() {
@@ -307,7 +307,7 @@ impl Registers {
         }
         if !task.requests.is_empty() {
             let request = task.requests.remove(0);
-            self.endings.push((request.id, ending));
+            self.outcomes.push((request.id, outcome));
         }
         self.proceed(key, effects);
     }
@@ -351,8 +351,9 @@ impl Registers {
                 (task.stage, task.due) = (Stage::Idle, now);
             }
             // A retry may have taken effect in an earlier attempt.
-            let ending = if late.proposed || late.again { Ending::Unknown } else { Ending::NotDone };
-            self.endings.push((late.id, ending));
+            let outcome =
+                if late.proposed || late.again { RequestOutcome::Unknown } else { RequestOutcome::NotDone };
+            self.outcomes.push((late.id, outcome));
         }
     }
 

@@ -14,6 +14,3 @@ options! {
         phase_2_quorum: Option<usize> = [None] in [1 ..= 65_535],
     }
 }
-
-#[doc(no_inline)]
-pub use self::PaxosConfig as Options;

@@ -22,8 +22,12 @@ use consensus_api::{
     Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
-pub use config::{Options, PaxosConfig};
+pub use config::PaxosConfig;
 pub use messages::{Body, Message, PollRound, Won};
+
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a deprecated name")]
+pub use crate::compat::SingleOptions as Options;
 
 use self::proposer::{Attempt, Held, Promised};
 use self::reads::Reads;
@@ -75,9 +79,9 @@ impl Engine for Paxos {
     const CAPABILITIES: Capabilities =
         Capabilities { leader: false, leadership_transfer: false, membership_change: false, holes: true };
     type Message = Message;
-    type Options = Options;
+    type Options = PaxosConfig;
 
-    fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Self, StartError> {
+    fn recover(setup: Setup<PaxosConfig>, outline: &LogSummary) -> Result<Self, StartError> {
         start::recover(setup, outline)
     }
 

@@ -6,14 +6,14 @@ use consensus_api::{Generation, LogSummary, Setup, StartError, TrackedLog};
 
 use super::reads::Reads;
 use super::timers::Timers;
-use super::{Options, Paxos, Won};
+use super::{Paxos, PaxosConfig, Won};
 use crate::chosen::{Learner, Supplies};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{acceptor_of, chosen_in, refuse};
 
 /// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
-pub(super) fn recover(setup: Setup<Options>, outline: &LogSummary) -> Result<Paxos, StartError> {
+pub(super) fn recover(setup: Setup<PaxosConfig>, outline: &LogSummary) -> Result<Paxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Generation, NodeId, StoreId, Time};
-use quorate_paxos::register::{Accepted, Asked, Change, ChangeId, Ending, Message, RequestId, Timeouts};
+use quorate_paxos::register::{
+    Accepted, Change, ChangeId, Message, Request, RequestId, RequestOutcome, Timeouts,
+};
 
 use crate::member::Member;
 
@@ -143,7 +145,7 @@ impl ModelState {
                 let Node { member: Member { core, effects, .. }, requested, .. } = &mut self.nodes[*at];
                 let (request, id) = (RequestId(*at as u64), ChangeId(*at as u128 + 1));
                 let change = Change::Init(value_of(*at));
-                core.request(Time(0), KEY, Asked { request, id, again: false, change }, effects);
+                core.request(Time(0), KEY, Request { request, id, again: false, change }, effects);
                 *requested = true;
                 *at
             }
@@ -209,8 +211,10 @@ impl ModelState {
             let packet = Packet { from: at, to: outgoing.to.0 as usize - 1, message: outgoing.message };
             self.packets.insert(fingerprint(&packet), Rc::new(packet));
         }
-        for (_, outcome) in node.member.core.take_endings() {
-            let Ending::Done(response) = outcome else { panic!("requests never time out: {outcome:?}") };
+        for (_, outcome) in node.member.core.take_outcomes() {
+            let RequestOutcome::Done(response) = outcome else {
+                panic!("requests never time out: {outcome:?}")
+            };
             self.responses.extend(response.value);
         }
     }

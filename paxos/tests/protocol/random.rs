@@ -1,6 +1,6 @@
 //! Random schedules of both engines.
 
-use quorate_paxos::{MultiPaxos, Options, Paxos, single};
+use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos, PaxosConfig};
 use testkit::protocol::laws::schedules::{Odds, Plan, keep_every_law};
 
 /// Aggressive fault rates: most of the time, some links are cut.
@@ -17,7 +17,7 @@ fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
 fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
     keep_every_law::<MultiPaxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
-        Options::default()
+        MultiPaxosConfig::default()
             .window_entries_max([1, 3, 20, 1024][plan.seed as usize / 2 % 4])
             .lease_drift_ppm_max(plan.leases.then_some(1000))
             .phase_1_quorum(promises)
@@ -30,6 +30,6 @@ fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
 fn random_schedules_keep_every_law_of_paxos_and_converge_once_healed() {
     keep_every_law::<Paxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
-        single::Options::default().phase_1_quorum(promises).phase_2_quorum(acceptances)
+        PaxosConfig::default().phase_1_quorum(promises).phase_2_quorum(acceptances)
     });
 }

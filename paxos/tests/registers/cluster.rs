@@ -6,20 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Batch, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq};
-use quorate_paxos::register::{self, Answer, Body, Change, ChangeId, Ending, Message, RequestId, Timeouts};
+use quorate_paxos::register::{
+    self, Answer, Body, Change, ChangeId, Message, RequestId, RequestOutcome, Timeouts,
+};
 
 use crate::member::Member;
 
 /// A request in the history, with the logical time of its invocation (`at`), and the time and outcome of its completion (`ended`).
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct Operation {
     pub(crate) key: Bytes,
     pub(crate) change_id: ChangeId,
     pub(crate) change: Change,
     pub(crate) node: usize,
     pub(crate) incarnation: u64,
     pub(crate) at: u64,
-    pub(crate) ended: Option<(u64, Ending)>,
+    pub(crate) ended: Option<(u64, RequestOutcome)>,
 }
 
 pub(crate) struct Cluster {
@@ -28,7 +30,7 @@ pub(crate) struct Cluster {
     incarnations: Vec<u64>,
     /// The packets in flight: sender, receiver, message and the sender's disk.
     pub(crate) packets: Vec<(NodeId, NodeId, Message, StoreId)>,
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) asked: Vec<Operation>,
     pub(crate) moment: u64,
     pub(crate) dice: u64,
 }
@@ -65,7 +67,7 @@ impl Cluster {
         self.moment += 1;
         let at = self.moment;
         let again = self.asked.iter().any(|it| it.change_id == change_id);
-        self.asked.push(Asked {
+        self.asked.push(Operation {
             key: key.clone(),
             change_id,
             change: change.clone(),
@@ -76,7 +78,7 @@ impl Cluster {
         });
         let member = &mut self.members[node];
         let id = RequestId(request as u64);
-        let asked = register::Asked { request: id, id: change_id, again, change };
+        let asked = register::Request { request: id, id: change_id, again, change };
         member.core.request(member.now, key, asked, &mut member.effects);
         self.carry_out(node);
         request
@@ -88,12 +90,12 @@ impl Cluster {
         for outgoing in member.execute_effects() {
             self.packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message, member.store));
         }
-        for (RequestId(request), ending) in member.core.take_endings() {
+        for (RequestId(request), outcome) in member.core.take_outcomes() {
             let asked = &mut self.asked[request as usize];
             assert!(
                 asked.ended.is_none() && asked.node == node && asked.incarnation == self.incarnations[node]
             );
-            asked.ended = Some((self.moment, ending));
+            asked.ended = Some((self.moment, outcome));
         }
     }
 
@@ -119,7 +121,9 @@ impl Cluster {
     pub(crate) fn is_whole(&self) -> bool {
         let is_written =
             |(_, batch): &(WriteSeq, Batch)| !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)));
-        self.members.iter().all(|it| it.core.obstacle().is_none() && it.pending.iter().all(is_written))
+        self.members
+            .iter()
+            .all(|it| it.core.non_voting_reason().is_none() && it.pending.iter().all(is_written))
     }
 
     /// Restarts a member under the same node id with a new, empty disk.
@@ -152,7 +156,8 @@ impl Cluster {
     /// Runs the cluster until every request of a current incarnation has finished.
     pub(crate) fn run(&mut self) {
         self.run_until(|cluster| {
-            let is_open = |it: &Asked| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
+            let is_open =
+                |it: &Operation| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
             !cluster.asked.iter().any(is_open)
         });
     }
@@ -208,16 +213,16 @@ impl Cluster {
 
     pub(crate) fn answer(&self, request: usize) -> &Answer {
         match &self.asked[request].ended {
-            Some((_, Ending::Done(answer))) => answer,
+            Some((_, RequestOutcome::Done(answer))) => answer,
             other => panic!("{other:?}"),
         }
     }
 
     /// Asserts that the responses are linearizable. The version numbers give the order of the changes.
     pub(crate) fn check(&self) {
-        let mut done: BTreeMap<&Bytes, Vec<(&Asked, u64, &Answer)>> = BTreeMap::new();
+        let mut done: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
         for asked in &self.asked {
-            if let Some((ended, Ending::Done(answer))) = &asked.ended {
+            if let Some((ended, RequestOutcome::Done(answer))) = &asked.ended {
                 done.entry(&asked.key).or_default().push((asked, *ended, answer));
             }
         }
@@ -227,7 +232,7 @@ impl Cluster {
                 if answer.changed {
                     let maker = makers.entry(answer.version).or_insert(asked.change_id);
                     assert_eq!(*maker, asked.change_id, "two changes made version {}", answer.version);
-                    let repeated = |it: &&(&Asked, u64, &Answer)| it.0.change_id == asked.change_id;
+                    let repeated = |it: &&(&Operation, u64, &Answer)| it.0.change_id == asked.change_id;
                     for (_, _, again) in done.iter().filter(repeated) {
                         assert!(!again.changed || again.version == answer.version, "it took effect twice");
                     }
@@ -237,7 +242,7 @@ impl Cluster {
                 }
                 for (later, _, theirs) in done.iter().filter(|(later, ..)| later.at > *ended) {
                     // The response to a retry has the version of the earlier attempt.
-                    let earlier = |it: &Asked| it.change_id == later.change_id && it.at < later.at;
+                    let earlier = |it: &Operation| it.change_id == later.change_id && it.at < later.at;
                     let repeats = self.asked.iter().any(earlier);
                     assert!(
                         repeats || theirs.version >= answer.version + u64::from(theirs.changed),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
-use quorate_paxos::register::{Body, Change, Ending, Message, State};
+use quorate_paxos::register::{Body, Change, Message, RequestOutcome, State};
 
 use crate::cluster::Cluster;
 use crate::half_done;
@@ -38,8 +38,8 @@ fn nothing_is_decided_before_all_have_met() {
     let early = cluster.ask(0, "a", 1, Change::Put(Bytes::from_static(b"early")));
     cluster.run_without(3);
     assert_eq!(cluster.asked[early].ended, None);
-    let obstacle = cluster.members[0].core.obstacle().expect("node 3 is missing");
-    assert!(obstacle.ends_with("node 3 has not answered; start it"), "{obstacle}");
+    let non_voting_reason = cluster.members[0].core.non_voting_reason().expect("node 3 is missing");
+    assert!(non_voting_reason.ends_with("node 3 has not answered; start it"), "{non_voting_reason}");
     cluster.wipe(1);
     cluster.run();
     assert_eq!(cluster.answer(early).version, 1);
@@ -54,7 +54,7 @@ fn a_replaced_disk_is_reported() {
     let old = (cluster.members[1].disk.clone(), cluster.members[1].summary.clone());
     cluster.wipe(1);
     cluster.run_until(Cluster::is_whole);
-    let said = cluster.members.iter_mut().flat_map(|member| member.core.take_notes()).collect::<Vec<_>>();
+    let said = cluster.members.iter_mut().flat_map(|member| member.core.take_warnings()).collect::<Vec<_>>();
     assert!(said.iter().any(|note| note.starts_with("node 2 has lost its disk")), "{said:?}");
     let newer = cluster.ask(1, "a", 2, Change::Put(Bytes::from_static(b"new")));
     cluster.run_without(3);
@@ -67,10 +67,12 @@ fn a_replaced_disk_is_reported() {
     let read = cluster.ask(1, "a", 3, Change::Read);
     let other = cluster.ask(2, "a", 4, Change::Read);
     cluster.run();
-    assert!(cluster.asked[read].ended.as_ref().is_some_and(|(_, ending)| *ending == Ending::NotDone));
+    assert!(
+        cluster.asked[read].ended.as_ref().is_some_and(|(_, outcome)| *outcome == RequestOutcome::NotDone)
+    );
     assert_eq!(cluster.answer(other).version, 2);
-    let obstacle = cluster.members[1].core.obstacle().expect("it was replaced");
-    assert!(obstacle.contains("by another disk"), "{obstacle}");
+    let non_voting_reason = cluster.members[1].core.non_voting_reason().expect("it was replaced");
+    assert!(non_voting_reason.contains("by another disk"), "{non_voting_reason}");
 }
 
 /// Node 2 got a new disk, and accepted a value together with node 1. Then node 1 loses its disk, and node 2's old disk responds to the
@@ -95,7 +97,10 @@ fn a_replaced_disk_supplies_no_node() {
     insert(&mut cluster, old);
     cluster.wipe(0);
     cluster.run_without(0);
-    assert!(cluster.members[0].core.obstacle().is_some(), "nodes 2 and 3 disagree on the disk of node 2");
+    assert!(
+        cluster.members[0].core.non_voting_reason().is_some(),
+        "nodes 2 and 3 disagree on the disk of node 2"
+    );
     insert(&mut cluster, new);
     assert_eq!(cluster.done(0, "a", 2, Change::Read).version, 1);
 }
@@ -238,6 +243,6 @@ fn a_disk_lost_during_bootstrap_excludes_no_member() {
         cluster.run_until(Cluster::is_whole);
         cluster.done(0, "a", 1, Change::Put(Bytes::from_static(b"x")));
         let read = cluster.done(2, "a", 2, Change::Read);
-        assert_eq!((read.version, cluster.members[2].core.obstacle()), (1, None));
+        assert_eq!((read.version, cluster.members[2].core.non_voting_reason()), (1, None));
     }
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Generation, NodeId, StoreId};
-use quorate_paxos::register::{Answer, Body, Change, Ending, Message, State};
+use quorate_paxos::register::{Answer, Body, Change, Message, RequestOutcome, State};
 
-use self::cluster::{Asked, Cluster};
+use self::cluster::{Cluster, Operation};
 
 fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
     let version = cluster.roll(6);
@@ -66,11 +66,11 @@ fn random_schedules_keep_registers_linearizable() {
         }
         cluster.run();
         // After an unknown outcome, the client retries the request under the same id.
-        let lost: Vec<Asked> = cluster
+        let lost: Vec<Operation> = cluster
             .asked
             .iter()
             .filter(|it| it.change != Change::Read)
-            .filter(|it| !matches!(&it.ended, Some((_, Ending::Done(_) | Ending::NotDone))))
+            .filter(|it| !matches!(&it.ended, Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone))))
             .cloned()
             .collect();
         unknown += lost.len();
@@ -78,12 +78,13 @@ fn random_schedules_keep_registers_linearizable() {
             let key = if it.key == "a" { "a" } else { "b" };
             let again = cluster.ask(it.node, key, it.change_id.0, it.change.clone());
             cluster.run();
-            let ended = cluster.asked[again].ended.as_ref().map(|(_, ending)| ending);
-            assert!(matches!(ended, Some(Ending::Done(_) | Ending::Forgotten)), "{ended:?}");
-            resolved += usize::from(matches!(ended, Some(Ending::Done(answer)) if answer.changed));
+            let ended = cluster.asked[again].ended.as_ref().map(|(_, outcome)| outcome);
+            assert!(matches!(ended, Some(RequestOutcome::Done(_) | RequestOutcome::Forgotten)), "{ended:?}");
+            resolved += usize::from(matches!(ended, Some(RequestOutcome::Done(answer)) if answer.changed));
         }
         cluster.check();
-        done += cluster.asked.iter().filter(|it| matches!(it.ended, Some((_, Ending::Done(_))))).count();
+        done +=
+            cluster.asked.iter().filter(|it| matches!(it.ended, Some((_, RequestOutcome::Done(_))))).count();
     }
     println!(
         "{done} requests carried out, {unknown} left in doubt, {resolved} of these resolved to a success, {wiped} disks lost"
@@ -249,7 +250,10 @@ fn a_change_asked_for_again_too_late_is_said_to_be_forgotten() {
     }
     let late = cluster.ask(2, "a", 1, change.clone());
     cluster.run();
-    assert_eq!(cluster.asked[late].ended.as_ref().map(|(_, ending)| ending), Some(&Ending::Forgotten));
+    assert_eq!(
+        cluster.asked[late].ended.as_ref().map(|(_, outcome)| outcome),
+        Some(&RequestOutcome::Forgotten)
+    );
     let other = cluster.done(2, "a", 2, change);
     assert!(!other.changed, "of one that was never asked for before it is certain");
 }
@@ -298,7 +302,7 @@ fn what_is_asked_again_without_a_quorum_stays_open() {
             cluster.pass(0, Duration::from_millis(10));
             cluster.complete_write(0);
         }
-        assert!(matches!(cluster.asked[asked].ended, Some((_, Ending::Unknown))));
+        assert!(matches!(cluster.asked[asked].ended, Some((_, RequestOutcome::Unknown))));
     };
     again(&mut cluster, first);
     let second = cluster.ask(0, "a", 1, change);

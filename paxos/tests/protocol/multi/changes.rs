@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, EntryKind, Index, NodeId, Outcome, ReadRound, Role};
-use quorate_paxos::{Body, Options};
+use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{Ballots, Cluster, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed};
 
@@ -299,7 +299,7 @@ fn a_learner_that_goes_by_a_change_hears_of_its_end() {
 
 #[test]
 fn quorums_that_would_miss_each_other_are_refused() {
-    let options = Options::default().phase_1_quorum(Some(2)).phase_2_quorum(Some(2));
+    let options = MultiPaxosConfig::default().phase_1_quorum(Some(2)).phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.join(4);
     cluster.elect(1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{Role, Setup, StartError};
-use quorate_paxos::{Body, Options};
+use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{Ballots, Cluster, PREPARE, ballot, is_prepare, timing, voters};
 
@@ -83,7 +83,8 @@ fn quorums_that_may_miss_each_other_are_refused() {
     for members in 1..=7_usize {
         let cluster = Cluster::new(members as u64);
         for (first, second) in (0..=8).flat_map(|first| (0..=8).map(move |second| (first, second))) {
-            let options = Options::default().phase_1_quorum(Some(first)).phase_2_quorum(Some(second));
+            let options =
+                MultiPaxosConfig::default().phase_1_quorum(Some(first)).phase_2_quorum(Some(second));
             let started = cluster.recover(Setup { options, ..cluster.setup(1) });
             let meet = (1..=members).contains(&first) && (1..=members).contains(&second);
             let meet = meet && first + second > members;
@@ -98,7 +99,7 @@ fn quorums_that_may_miss_each_other_are_refused() {
 /// Howard, Malkhi, Spiegelman 2016: a smaller phase 2 quorum needs a larger phase 1 quorum.
 #[test]
 fn flexible_quorums_choose_with_two_of_five_and_elect_with_four() {
-    let options = Options::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
+    let options = MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=5), options, 1);
     cluster.elect(1);
     cluster.write_without(1, 1, &[3, 4, 5]);

@@ -22,7 +22,7 @@ mod snapshots;
 mod transfers;
 
 use consensus_api::{Entry, Generation, Index, NodeId, ReadRound};
-use quorate_paxos::{Body, LeaderInfo, Message, MultiPaxos, Options, QuorumConfig, Quorums};
+use quorate_paxos::{Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums};
 use testkit::protocol::laws::{Kind, Subject};
 
 pub(crate) use testkit::protocol::{timing, value, voters};
@@ -38,13 +38,13 @@ pub(crate) struct OfMultiPaxos;
 impl Subject for OfMultiPaxos {
     type Engine = MultiPaxos;
 
-    fn with_leases(drift_ppm_max: u32) -> Options {
-        Options::default().lease_drift_ppm_max(Some(drift_ppm_max))
+    fn with_leases(drift_ppm_max: u32) -> MultiPaxosConfig {
+        MultiPaxosConfig::default().lease_drift_ppm_max(Some(drift_ppm_max))
     }
 
     /// A change takes effect only once a whole window is filled, so both a small and a large window are tested.
-    fn options_for_changes() -> Vec<Options> {
-        [16, 1024].map(|window| Options::default().window_entries_max(window)).to_vec()
+    fn options_for_changes() -> Vec<MultiPaxosConfig> {
+        [16, 1024].map(|window| MultiPaxosConfig::default().window_entries_max(window)).to_vec()
     }
 
     fn kind(message: &Message) -> Kind {
@@ -60,7 +60,7 @@ impl Subject for OfMultiPaxos {
 
 /// Returns a cluster with voters `1..=count` and a window of `window` slots.
 pub(crate) fn windowed(count: u64, window: u64) -> Cluster {
-    Cluster::with_options(voters(1..=count), Options::default().window_entries_max(window), 1)
+    Cluster::with_options(voters(1..=count), MultiPaxosConfig::default().window_entries_max(window), 1)
 }
 
 /// Returns the quorum configuration with this window and majority quorums.

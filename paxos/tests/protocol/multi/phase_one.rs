@@ -1,7 +1,7 @@
 //! Phase 1: a new leader recovers the proposals of earlier leaders.
 
 use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Role};
-use quorate_paxos::{Body, Options};
+use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
     ACCEPT, Ballots, Cluster, Packet, ballot, is_accept, is_prepare, is_promise, log_of, timing, value,
@@ -10,7 +10,7 @@ use crate::multi::{
 
 /// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their logs as (node, slot, ballot).
 fn left_behind(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
-    let options = Options::default().phase_1_quorum(Some(promises));
+    let options = MultiPaxosConfig::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     let entries: Vec<Entry> = logs.iter().map(|(_, slot, ballot)| cluster.placed(*slot, *ballot)).collect();
     for id in 1..=3 {

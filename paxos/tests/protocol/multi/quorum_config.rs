@@ -2,26 +2,26 @@
 //! A member with different settings cannot vote, and reports the reason.
 
 use consensus_api::{Engine, Generation, Index, LogSummary, Setup};
-use quorate_paxos::{Body, MultiPaxos, Options};
+use quorate_paxos::{Body, MultiPaxos, MultiPaxosConfig};
 
 use crate::multi::{Ballots, Cluster, ballot, leader_info, sizes, timing, voters};
 
 /// Returns a configuration with majority quorums and a window of 16 slots.
-fn usual() -> Options {
-    Options::default().window_entries_max(16)
+fn usual() -> MultiPaxosConfig {
+    MultiPaxosConfig::default().window_entries_max(16)
 }
 
 /// Returns a configuration with these quorum sizes and a window of 16 slots.
-fn flexible(promises: usize, acceptances: usize) -> Options {
+fn flexible(promises: usize, acceptances: usize) -> MultiPaxosConfig {
     usual().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
 }
 
-fn five(options: Options) -> Cluster {
+fn five(options: MultiPaxosConfig) -> Cluster {
     Cluster::with_options(voters(1..=5), options, 1)
 }
 
 /// Returns the error with which member `id` fails to restart under `options`.
-fn refusal(cluster: &Cluster, id: u64, options: Options) -> String {
+fn refusal(cluster: &Cluster, id: u64, options: MultiPaxosConfig) -> String {
     let started = cluster.recover(Setup { options, ..cluster.setup(id) });
     started.expect_err("it does not start").to_string()
 }

@@ -3,12 +3,12 @@
 
 use consensus_api::{Generation, Index, Setup};
 use quorate_paxos::Quorums;
-use quorate_paxos::single::{Body, Message, Options, PollRound, Won};
+use quorate_paxos::single::{Body, Message, PaxosConfig, PollRound, Won};
 
 use super::{Ballots, Cluster, Packet, ballot, timing, voters};
 
-fn options(promises: usize, acceptances: usize) -> Options {
-    Options::default().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
+fn options(promises: usize, acceptances: usize) -> PaxosConfig {
+    PaxosConfig::default().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
 }
 
 /// Returns 5 members, of which nodes 4 and 5 have different quorum sizes than the rest.
