@@ -14,7 +14,7 @@ use crate::quorum_config::QuorumConfig;
 pub(crate) struct Acceptor {
     promised: Generation,
     /// Settings that must be equal on all members. They are persisted with the promise, because they must never change.
-    sizes: QuorumConfig,
+    quorum_config: QuorumConfig,
     /// The write that persists the promise. `None` once that write is durable.
     unsynced: Option<WriteSeq>,
     /// The highest round observed, promised or not. This member's next ballot has a higher round.
@@ -33,16 +33,16 @@ impl Acceptor {
         accepted_max: Generation,
         given: QuorumConfig,
     ) -> Option<Self> {
-        let (written, sizes) = match hard_state {
+        let (written, quorum_config) = match hard_state {
             Some(bytes) => decode(bytes)?,
             None => (Generation::ZERO, given),
         };
         let promised = written.max(accepted_max);
-        Some(Self { promised, sizes, unsynced: None, round_seen: promised.round })
+        Some(Self { promised, quorum_config, unsynced: None, round_seen: promised.round })
     }
 
-    pub(crate) const fn sizes(&self) -> QuorumConfig {
-        self.sizes
+    pub(crate) const fn quorum_config(&self) -> QuorumConfig {
+        self.quorum_config
     }
 
     pub(crate) const fn promised(&self) -> Generation {
@@ -50,23 +50,24 @@ impl Acceptor {
     }
 
     /// Returns true if `ballot` is not below the promised ballot.
-    pub(crate) fn obeys(&self, ballot: Generation) -> bool {
-        let mut obeys = ballot >= self.promised;
-        obeys |= mutated("paxos/ballots-tie") && ballot.round == self.promised.round;
-        obeys |= mutated("paxos/accept-below-the-promise");
-        obeys
+    pub(crate) fn allows(&self, ballot: Generation) -> bool {
+        let mut allows = ballot >= self.promised;
+        allows |= mutated("paxos/ballots-tie") && ballot.round == self.promised.round;
+        allows |= mutated("paxos/accept-below-the-promise");
+        allows
     }
 
     /// Promises `ballot`, and writes the promise to the log.
     pub(crate) fn promise<M>(
         &mut self,
         ballot: Generation,
-        (now, log): (Time, &mut TrackedLog),
+        now: Time,
+        log: &mut TrackedLog,
         effects: &mut Effects<M>,
     ) {
         assert!(ballot > self.promised, "promises only grow");
         self.promised = ballot;
-        self.see(ballot);
+        self.observe(ballot);
         if !mutated("paxos/promise-not-written") {
             let seq = log.write(now, Op::HardState(self.encoded_promise()), effects);
             self.unsynced = Some(seq);
@@ -80,7 +81,7 @@ impl Acceptor {
     pub(crate) fn encoded_promise(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(29);
         VERSION.put(&mut out);
-        (self.promised, self.sizes).put(&mut out);
+        (self.promised, self.quorum_config).put(&mut out);
         out.freeze()
     }
 
@@ -89,7 +90,7 @@ impl Acceptor {
     }
 
     /// Records the round of `ballot` without promising the ballot.
-    pub(crate) fn see(&mut self, ballot: Generation) {
+    pub(crate) fn observe(&mut self, ballot: Generation) {
         self.round_seen = self.round_seen.max(ballot.round);
     }
 
@@ -109,7 +110,7 @@ impl Acceptor {
                 to an earlier state, or two nodes share an id"
             ));
         }
-        self.see(promised);
+        self.observe(promised);
         Ok(())
     }
 

@@ -14,35 +14,36 @@ pub(crate) struct BallotBackoff {
     /// The retransmission interval. It bounds the estimate.
     retry_after: Duration,
     /// Estimated time that a ballot needs, over both phases, to get a value chosen.
-    usual: Duration,
+    latency: Duration,
 }
 
 impl BallotBackoff {
     /// Creates a backoff whose initial estimate is a few round trips on a local network, for which `retry_after` is the usual timeout.
     pub(crate) fn new(retry_after: Duration) -> Self {
-        Self { retry_after, usual: retry_after / 32 }
+        Self { retry_after, latency: retry_after / 32 }
     }
 
     /// Updates the estimate with the time from the start of this member's ballot until the ballot won or lost.
     ///
     /// A lost ballot would have needed longer, so the estimate grows until it suffices. `lasted` is zero if this member backs off without a
     /// ballot of its own. The estimate then decays, so that a single slow write does not delay the other members for long.
-    pub(crate) fn learn(&mut self, lasted: Duration) {
-        let (least, shrunk) = (self.retry_after / 512, self.usual / 16 * 15);
-        self.usual = lasted.max(shrunk).clamp(least, self.retry_after / 2);
+    pub(crate) fn record_latency(&mut self, lasted: Duration) {
+        let (least, shrunk) = (self.retry_after / 512, self.latency / 16 * 15);
+        self.latency = lasted.max(shrunk).clamp(least, self.retry_after / 2);
     }
 
     /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot and the members between `owner` and `node`.
     pub(crate) fn wait(
         &self,
         membership: &Membership,
-        [owner, node]: [NodeId; 2],
+        owner: NodeId,
+        node: NodeId,
         prng: &mut Prng,
     ) -> Duration {
-        let place = |node| membership.members().position(|member| member == node).unwrap_or_default();
+        let position = |node| membership.members().position(|member| member == node).unwrap_or_default();
         let members = membership.members().count();
-        let ahead = (place(node) + members).saturating_sub(place(owner) + 1).checked_rem(members);
-        let turns = u32::try_from(ahead.unwrap_or_default()).unwrap_or(u32::MAX).saturating_add(2);
-        self.usual.saturating_mul(turns).saturating_add(prng.between(Duration::ZERO, self.usual / 2))
+        let ahead = (position(node) + members).saturating_sub(position(owner) + 1).checked_rem(members);
+        let periods = u32::try_from(ahead.unwrap_or_default()).unwrap_or(u32::MAX).saturating_add(2);
+        self.latency.saturating_mul(periods).saturating_add(prng.between(Duration::ZERO, self.latency / 2))
     }
 }

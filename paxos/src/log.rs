@@ -17,7 +17,7 @@ pub(crate) trait Ballots {
     fn of_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)>;
 
     /// Returns true if every uncompacted slot in `first..=last` holds a value of ballot `least` or higher.
-    fn holds(&self, slots: (Index, Index), least: Generation) -> bool;
+    fn holds(&self, first: Index, last: Index, least: Generation) -> bool;
 
     /// Writes an entry into its slot, replacing a value that was accepted at a lower ballot.
     fn put<M>(&mut self, now: Time, entry: Entry, effects: &mut Effects<M>) -> WriteSeq;
@@ -41,7 +41,7 @@ impl Ballots for TrackedLog {
         Some((run.first.max(from), run.last))
     }
 
-    fn holds(&self, (first, last): (Index, Index), least: Generation) -> bool {
+    fn holds(&self, first: Index, last: Index, least: Generation) -> bool {
         let mut reached = self.compacted().max(first.prev());
         for run in runs_from(self, reached.next()).iter().take_while(|run| run.first <= last) {
             if run.first > reached.next() || run.generation < least {

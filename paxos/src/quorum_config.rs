@@ -23,10 +23,10 @@ pub struct QuorumConfig {
 
 impl QuorumConfig {
     /// Returns true if members with these settings and with `others` may belong to the same cluster.
-    pub(crate) fn fit(self, others: Self) -> bool {
-        let mut fit = self == others;
-        fit |= mutated("paxos/any-quorum-sizes") && self.window == others.window;
-        fit
+    pub(crate) fn matches(self, others: Self) -> bool {
+        let mut matches = self == others;
+        matches |= mutated("paxos/any-quorum-sizes") && self.window == others.window;
+        matches
     }
 }
 
@@ -51,21 +51,22 @@ impl Mismatched {
     ///
     /// # Errors
     /// A fatal error message once no majority of the voters can have this member's settings, because this member could never make progress.
-    pub(crate) fn meet(
+    pub(crate) fn check(
         &mut self,
-        (from, theirs): (NodeId, QuorumConfig),
+        from: NodeId,
+        theirs: QuorumConfig,
         ours: QuorumConfig,
         membership: &Membership,
     ) -> Result<bool, String> {
         self.0.retain(|other| *other != from);
-        if ours.fit(theirs) {
+        if ours.matches(theirs) {
             return Ok(true);
         }
         self.0.extend(Some(from).filter(|from| membership.is_voter(*from)));
         if membership.voters().is_empty() || membership.quorum_holds(|voter| !self.0.contains(&voter)) {
             return Ok(false);
         }
-        Err(differ(from, theirs, ours))
+        Err(mismatch_error(from, theirs, ours))
     }
 
     /// Clears the list. Called when a leader with matching settings is active, which proves that a quorum has those settings.
@@ -75,6 +76,6 @@ impl Mismatched {
 }
 
 /// Returns the error message for a configuration mismatch with member `from`.
-pub(crate) fn differ(from: NodeId, theirs: QuorumConfig, ours: QuorumConfig) -> String {
+pub(crate) fn mismatch_error(from: NodeId, theirs: QuorumConfig, ours: QuorumConfig) -> String {
     format!("node {from} was given {theirs}, and this node {ours}; give all members the same")
 }

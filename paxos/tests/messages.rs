@@ -20,22 +20,22 @@ fn of_multi_paxos() -> Vec<multi::Message> {
 
     let (first, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), ReadRound(0x44));
     let sizes = multi::QuorumConfig { window: 0x77, quorums: quorums() };
-    let tidings = LeaderInfo { commit, barrier: Index(0x55), round, sizes };
+    let info = LeaderInfo { commit, barrier: Index(0x55), round, sizes };
     [
         Body::PreElect { commit, sizes },
         Body::PreElectAck { agreed: true, commit, promised: ballot(2) },
         Body::Prepare { from: first, after: ballot(4), sizes },
         Body::Promise { from: first, upto: Index(0x66), accepted: ballot(2), commit, last },
         Body::Nack { promised: ballot(3) },
-        Body::Accept(tidings),
+        Body::Accept(info),
         Body::Accepted { first, last, commit, round },
-        Body::Heartbeat(tidings),
+        Body::Heartbeat(info),
         Body::Heard { commit, round, remembered: last },
-        Body::Commit(tidings),
+        Body::Commit(info),
         Body::Ask { from: first },
         Body::Learn { commit },
         Body::TakeOver,
-        Body::AcceptNoops { tidings, first, last },
+        Body::AcceptNoops { tidings: info, first, last },
     ]
     .map(|body| multi::Message { ballot: ballot(1), body })
     .to_vec()
@@ -121,7 +121,7 @@ const GOLDEN_OF_MULTI_PAXOS: [&str; 14] = [
 ];
 
 #[test]
-fn the_bytes_of_multi_paxos() {
+fn multi_paxos_messages_match_golden_bytes() {
     are_held(&of_multi_paxos(), &GOLDEN_OF_MULTI_PAXOS);
     are_told_from_others(&of_multi_paxos());
 }
@@ -144,7 +144,7 @@ const GOLDEN_OF_PAXOS: [&str; 13] = [
 ];
 
 #[test]
-fn the_bytes_of_paxos() {
+fn leaderless_messages_match_golden_bytes() {
     are_held(&of_paxos(), &GOLDEN_OF_PAXOS);
     are_told_from_others(&of_paxos());
 }
@@ -169,15 +169,15 @@ const GOLDEN_OF_REGISTERS: [&str; 12] = [
 ];
 
 /// An `Accept` whose state records one recent change: its id, the version that it produced, and the member that proposed it.
-const GOLDEN_OF_A_CHANGE_REMEMBERED: &str = "03 03000000 6b6579 0100000000000000 0807060504030201
+const GOLDEN_WITH_RECENT_CHANGE: &str = "03 03000000 6b6579 0100000000000000 0807060504030201
      0100000000000000 01 05000000 76616c7565
      0100 0f0e0d0c0b0a09080706050403020100 0100000000000000 0200000000000000";
 
 #[test]
-fn the_bytes_of_registers() {
+fn register_messages_match_golden_bytes() {
     are_held(&of_registers(), &GOLDEN_OF_REGISTERS);
     are_told_from_others(&of_registers());
-    let bytes: String = GOLDEN_OF_A_CHANGE_REMEMBERED.split_whitespace().collect();
+    let bytes: String = GOLDEN_WITH_RECENT_CHANGE.split_whitespace().collect();
     let bytes: Bytes = (0..bytes.len())
         .step_by(2)
         .map(|at| u8::from_str_radix(&bytes[at..at + 2], 16))

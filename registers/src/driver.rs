@@ -26,7 +26,7 @@ pub(crate) struct Call {
     pub(crate) id: ChangeId,
     pub(crate) again: bool,
     pub(crate) change: Change,
-    pub(crate) answer: oneshot::Sender<Result<Answer, RegisterError>>,
+    pub(crate) response: oneshot::Sender<Result<Answer, RegisterError>>,
 }
 
 /// The status that the driver publishes to the handles.
@@ -43,6 +43,7 @@ impl DriverStatus {
     }
 }
 
+/// The task of a register node. It owns the state machine, the log and the transport.
 pub(crate) struct Driver<L, T> {
     core: Registers,
     node: NodeId,
@@ -57,31 +58,33 @@ pub(crate) struct Driver<L, T> {
     /// The response channels of the requests in progress.
     waiting: BTreeMap<RequestId, oneshot::Sender<Result<Answer, RegisterError>>>,
     /// The last request id assigned.
-    asked: u64,
+    last_request: u64,
     writes: WritePipeline<Message>,
     scratch: BytesMut,
     /// The log's free space when it was last checked.
-    room: DiskSpace,
+    disk_space: DiskSpace,
     /// Warnings that were already logged, and that every retry would otherwise repeat.
     warned: BTreeSet<String>,
     status: Arc<DriverStatus>,
 }
 
-const ALL_GONE: &str = "every handle to it was dropped"; // a clean shutdown
+const ALL_HANDLES_DROPPED: &str = "every handle to it was dropped"; // a clean shutdown
 
 /// Maximum number of requests, and of transport events, received per loop iteration.
-const INTAKE_MAX: usize = 256;
+const BATCH_MAX: usize = 256;
 /// Maximum number of loop iterations per poll, after which the driver yields to other tasks.
-const ROUNDS_MAX: usize = 16;
+const ITERATIONS_MAX: usize = 16;
 const WARNINGS_MAX: usize = 64;
 
 impl<L: LogStorage, T: Transport> Driver<L, T> {
     pub(crate) fn new(
-        (core, node, store): (Registers, NodeId, StoreId),
+        core: Registers,
+        node: NodeId,
+        store: StoreId,
         log: L,
         transport: T,
         clock: Arc<dyn Clock>,
-        (requests, status): (mpsc::Receiver<Call>, Arc<DriverStatus>),
+        requests: mpsc::Receiver<Call>,
     ) -> Self {
         Self {
             core,
@@ -94,23 +97,28 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             requests,
             effects: Effects::new(),
             waiting: BTreeMap::new(),
-            asked: 0,
+            last_request: 0,
             writes: WritePipeline::default(),
             scratch: BytesMut::new(),
-            room: DiskSpace::Ample,
+            disk_space: DiskSpace::Ample,
             warned: BTreeSet::new(),
-            status,
+            status: Arc::default(),
         }
+    }
+
+    /// Returns the status that this driver shares with the handles.
+    pub(crate) fn status(&self) -> Arc<DriverStatus> {
+        self.status.clone()
     }
 
     /// Runs until every handle is dropped, or a component fails or panics. Requests in progress then fail with [`RegisterError::Stopped`].
     pub(crate) async fn run(mut self) {
         let cause = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
-            polled.unwrap_or_else(|words| Poll::Ready(format!("a part of it panicked: {words}")))
+            polled.unwrap_or_else(|message| Poll::Ready(format!("a part of it panicked: {message}")))
         })
         .await;
-        if cause != ALL_GONE {
+        if cause != ALL_HANDLES_DROPPED {
             tracing::error!(node = self.node.0, "the node has stopped: {cause}");
         }
         let _ = self.status.stopped.set(cause.into()); // this is the only writer
@@ -120,13 +128,16 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     /// Runs the event loop. Returns `Ready` with the cause once the node stops.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
-        for _ in 0..ROUNDS_MAX {
-            let took = match self.take_in(cx).and_then(|took| self.carry_out().map(|()| took)) {
-                Ok(took) => took,
+        for _ in 0..ITERATIONS_MAX {
+            let progressed = match self
+                .receive_inputs(cx)
+                .and_then(|progressed| self.execute_effects().map(|()| progressed))
+            {
+                Ok(progressed) => progressed,
                 Err(cause) => return Poll::Ready(cause),
             };
             let is_due = self.timer.poll_until(cx, self.core.deadline()).is_ready();
-            if !took && !is_due {
+            if !progressed && !is_due {
                 return Poll::Pending;
             }
         }
@@ -139,22 +150,22 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 
     /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.
-    fn take_in(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
-        let (now, mut took) = (self.clock.now(), false);
-        self.look_for_room();
+    fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+        let (now, mut progressed) = (self.clock.now(), false);
+        self.update_disk_space();
         // Backpressure: while the log is behind, requests and frames wait in their bounded queues.
-        let intake = if self.writes.is_behind() { 0 } else { INTAKE_MAX };
-        for _ in 0..intake.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
+        let limit = if self.writes.is_behind() { 0 } else { BATCH_MAX };
+        for _ in 0..limit.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
                 Poll::Ready(Some(call)) => self.request(now, call),
-                Poll::Ready(None) => return Err(ALL_GONE.to_owned()),
+                Poll::Ready(None) => return Err(ALL_HANDLES_DROPPED.to_owned()),
                 Poll::Pending => break,
             }
-            took = true;
+            progressed = true;
         }
-        for _ in 0..intake {
-            let Poll::Ready(arrival) = self.transport.poll_arrival(cx) else { break };
-            match arrival {
+        for _ in 0..limit {
+            let Poll::Ready(event) = self.transport.poll_arrival(cx) else { break };
+            match event {
                 TransportEvent::Frame { from, frame } => self.frame(now, from, frame),
                 TransportEvent::Refused { reason, .. } => {
                     tracing::warn!(node = self.node.0, "{reason}");
@@ -162,54 +173,54 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 }
                 _ => self.publish_connections(),
             }
-            took = true;
+            progressed = true;
         }
         if let Poll::Ready(durable) = self.log.poll_durable(cx) {
-            let seq = durable.map_err(failed)?;
+            let seq = durable.map_err(write_error)?;
             self.writes.durable(seq);
             self.core.durable(now, seq, &mut self.effects);
-            took = true;
+            progressed = true;
         }
         if self.core.deadline() <= now {
             self.publish_connections();
             self.core.tick(now, &mut self.effects);
-            took = true;
+            progressed = true;
         }
-        Ok(took)
+        Ok(progressed)
     }
 
     /// Updates the log's free space, and logs a warning when it changes.
-    fn look_for_room(&mut self) {
-        let before = std::mem::replace(&mut self.room, self.log.room());
-        if let Some(note) = self.room.note_of_change(before) {
-            tracing::warn!(node = self.node.0, "{note}");
+    fn update_disk_space(&mut self) {
+        let before = std::mem::replace(&mut self.disk_space, self.log.room());
+        if let Some(warning) = self.disk_space.note_of_change(before) {
+            tracing::warn!(node = self.node.0, "{warning}");
         }
     }
 
     fn request(&mut self, now: Time, call: Call) {
-        let Call { key, id, again, change, answer } = call;
-        self.look_for_room(); // space may have been freed since this iteration began
-        if self.room != DiskSpace::Ample {
+        let Call { key, id, again, change, response } = call;
+        self.update_disk_space(); // space may have been freed since this iteration began
+        if self.disk_space != DiskSpace::Ample {
             // A retry may have taken effect in an earlier attempt.
             let error = if again { RegisterError::Unknown } else { RegisterError::StorageFull };
-            return drop(answer.send(Err(error))); // the caller may have been cancelled
+            return drop(response.send(Err(error))); // the caller may have been cancelled
         }
-        self.asked += 1;
-        let request = RequestId(self.asked);
-        self.waiting.insert(request, answer);
+        self.last_request += 1;
+        let request = RequestId(self.last_request);
+        self.waiting.insert(request, response);
         self.core.request(now, key, Request { request, id, again, change }, &mut self.effects);
     }
 
     fn frame(&mut self, now: Time, from: NodeId, frame: Frame) {
-        match open(frame.head) {
+        match decode_frame(frame.head) {
             // Drop the message. There is no space for its journal entry, and every later write would wait behind that entry.
-            Ok((_, message)) if self.room == DiskSpace::Spent && leads_to_an_entry(&message.body) => {}
+            Ok((_, message)) if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
             Ok((store, message)) => self.core.message(now, (from, store), message, &mut self.effects),
             Err(error) => self.warn_once(format!("node {from} sent an invalid frame: {error}")),
         }
     }
 
-    fn carry_out(&mut self) -> Result<(), String> {
+    fn execute_effects(&mut self) -> Result<(), String> {
         if let Some((seq, batch)) = self.effects.take_batch() {
             self.writes.queue(seq, batch);
         }
@@ -229,14 +240,14 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         if !self.writes.is_writing()
             && let Some((seq, batch)) = self.writes.next_write()
         {
-            self.log.submit(seq, batch).map_err(failed)?;
+            self.log.submit(seq, batch).map_err(write_error)?;
         }
-        for note in self.core.take_warnings() {
-            tracing::warn!(node = self.node.0, "{note}");
+        for warning in self.core.take_warnings() {
+            tracing::warn!(node = self.node.0, "{warning}");
         }
         for (request, outcome) in self.core.take_outcomes() {
             let result = match outcome {
-                RequestOutcome::Done(answer) => Ok(answer),
+                RequestOutcome::Done(response) => Ok(response),
                 RequestOutcome::NotDone => Err(match self.core.non_voting_reason() {
                     Some(problem) => RegisterError::TakesNoPart { problem },
                     None => RegisterError::NotDone,
@@ -244,8 +255,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 RequestOutcome::Unknown => Err(RegisterError::Unknown),
                 RequestOutcome::Forgotten => Err(RegisterError::Forgotten),
             };
-            if let Some(answer) = self.waiting.remove(&request) {
-                let _ = answer.send(result); // the caller may have been cancelled
+            if let Some(response) = self.waiting.remove(&request) {
+                let _ = response.send(result); // the caller may have been cancelled
             }
         }
         Ok(())
@@ -269,17 +280,17 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 }
 
-fn failed(error: StorageError) -> String {
+fn write_error(error: StorageError) -> String {
     format!("the log could not be written: {error}")
 }
 
 /// Returns true if this message may make the receiver write a journal entry.
-const fn leads_to_an_entry(body: &Body) -> bool {
+const fn may_write_entry(body: &Body) -> bool {
     matches!(body, Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Seen(_) | Body::Supply { .. })
 }
 
 /// Decodes a frame into the sender's store id and the message.
-fn open(mut head: Bytes) -> Result<(StoreId, Message), MessageError> {
+fn decode_frame(mut head: Bytes) -> Result<(StoreId, Message), MessageError> {
     Ok((StoreId(head.try_get_u128_le()?), Message::decode(head)?))
 }
 

@@ -82,7 +82,7 @@ const REQUESTS_MAX: usize = 256;
 #[non_exhaustive]
 pub enum RegisterError {
     /// No majority responded in time. **The request did not take effect.** The node keeps running; retry the request.
-    #[error("no majority of the members answered in time; it did not happen, try again")]
+    #[error("no majority of the members responded in time; it did not happen, try again")]
     NotDone,
     /// This node is not a voter yet, or no longer. **The request did not take effect.** The node keeps running, and other nodes may be able
     /// to execute the request.
@@ -93,14 +93,14 @@ pub enum RegisterError {
     },
     /// **The request may have taken effect, or may do so later.** The node keeps running. Retry under the same [`ChangeId`].
     #[error(
-        "the outcome is unknown: no majority answered in time; it may have happened, ask again under the same id"
+        "the outcome is unknown: no majority responded in time; it may have happened, retry under the same id"
     )]
     Unknown,
     /// The retry came too late: **the outcome of the first attempt is no longer recorded**, because other changes of the key followed. The
     /// retry had no effect. The node keeps running; read the key.
     #[error(
-        "the change was repeated after many others of the key: whether it took effect the first time is no longer \
-         recorded, and the repetition took none; read the key"
+        "the change was retried after many other changes of the key: the outcome of the first attempt is no longer \
+         recorded, and the retry had no effect; read the key"
     )]
     Forgotten,
     /// The key or the value is too long. **The request did not take effect.** The node keeps running.
@@ -115,10 +115,10 @@ pub enum RegisterError {
     },
     /// This node's disk is full. **The request did not take effect.** The node keeps running, and accepts requests again once there is free
     /// space. Other nodes may be able to execute the request.
-    #[error("the disk of this node is full; it did not happen, make room or ask another node")]
+    #[error("the disk of this node is full; it did not happen, free disk space or use another node")]
     StorageFull,
     /// The node has stopped, and a request in progress **may have taken effect**. [`Registers::stopped`] returns the cause. Restart the node.
-    #[error("the node has stopped; what was under way may have happened")]
+    #[error("the node has stopped; requests in progress may have taken effect")]
     Stopped,
 }
 
@@ -152,25 +152,27 @@ impl Registers {
         if !membership.is_voter(node) {
             return wrong("it is not among the members; the list names every member, this one included");
         }
-        let (incarnation, seed) = (Incarnation(draw()?), draw()?);
+        let (incarnation, seed) = (Incarnation(random_u64()?), random_u64()?);
         let mut identity = Identity { cluster, node, engine: NAME, store: StoreId::default(), incarnation };
         let recovered = log.attach(&identity)?;
         identity.store = recovered.store;
-        recovered.notes.iter().for_each(|note| tracing::warn!(node = node.0, "{note}"));
+        recovered.notes.iter().for_each(|warning| tracing::warn!(node = node.0, "{warning}"));
         let recorded = recovered.outline.snapshot.as_ref().map(|mark| &mark.membership);
         if recorded.is_some_and(|recorded| !recorded.has_same_members(&membership)) {
-            return wrong("its log was begun among other members, and they are fixed; name the former ones");
+            return wrong(
+                "its log was created with other members, and the members cannot change; name the former ones",
+            );
         }
         let (first, last) = (recovered.outline.compacted.next(), recovered.outline.last());
         let entries = log.reader().read(first..last.next(), usize::MAX).await?;
-        let times = (Timeouts { retry_after, deadline }, clock.now(), seed);
-        let core = Core::recover((node, recovered.store), membership, (&recovered.outline, &entries), times);
+        let start = (Timeouts { retry_after, deadline }, clock.now(), seed);
+        let core = Core::recover((node, recovered.store), membership, (&recovered.outline, &entries), start);
         let core = core.map_err(|error| StartError::Log { node, problem: error.to_string() })?;
         transport.attach(&identity)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let (clock, status) = (Arc::new(clock), Arc::new(DriverStatus::default()));
-        let handles = (receiver, status.clone());
-        runtime.spawn(Driver::new((core, node, recovered.store), log, transport, clock, handles).run());
+        let driver = Driver::new(core, node, recovered.store, log, transport, Arc::new(clock), receiver);
+        let status = driver.status();
+        runtime.spawn(driver.run());
         Ok(Self { requests, status })
     }
 
@@ -194,8 +196,8 @@ impl Registers {
         value: impl Into<Bytes>,
     ) -> Result<Bytes, RegisterError> {
         let value = value.into();
-        let answer = self.change(key, Change::Init(value)).await?;
-        Ok(answer.value.unwrap_or_default())
+        let response = self.change(key, Change::Init(value)).await?;
+        Ok(response.value.unwrap_or_default())
     }
 
     /// Changes a register under a new random [`ChangeId`].
@@ -218,7 +220,7 @@ impl Registers {
         id: ChangeId,
         change: Change,
     ) -> Result<Answer, RegisterError> {
-        self.ask(key.into(), id, false, change).await
+        self.submit(key.into(), id, false, change).await
     }
 
     /// Retries a change under its original id, at any node.
@@ -235,10 +237,10 @@ impl Registers {
         id: ChangeId,
         change: Change,
     ) -> Result<Answer, RegisterError> {
-        self.ask(key.into(), id, true, change).await
+        self.submit(key.into(), id, true, change).await
     }
 
-    async fn ask(
+    async fn submit(
         &self,
         key: Bytes,
         id: ChangeId,
@@ -249,10 +251,10 @@ impl Registers {
         if let Change::Init(value) | Change::Put(value) | Change::CompareAndSet { value, .. } = &change {
             check("the value", value.len(), VALUE_BYTES_MAX)?;
         }
-        let (answer, answered) = oneshot::channel();
-        let call = Call { key, id, again, change, answer };
+        let (response, receiver) = oneshot::channel();
+        let call = Call { key, id, again, change, response };
         self.requests.send(call).await.map_err(|_| RegisterError::Stopped)?;
-        answered.await.unwrap_or(Err(RegisterError::Stopped))
+        receiver.await.unwrap_or(Err(RegisterError::Stopped))
     }
 
     /// Reads the value and the version of a register. The read is linearizable.
@@ -278,7 +280,7 @@ const fn check(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(),
     if bytes > bytes_max { Err(RegisterError::TooLarge { what, bytes, bytes_max }) } else { Ok(()) }
 }
 
-fn draw() -> Result<u64, StartError> {
+fn random_u64() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",
         problem: "cannot be drawn, because the system has no source of randomness",

@@ -19,44 +19,44 @@ pub(crate) struct ChosenState<'a> {
 
 impl ChosenState<'_> {
     /// Panics if this state violates an invariant.
-    pub(crate) fn check(&self, laws: &mut Invariants) {
+    pub(crate) fn check(&self, invariants: &mut Invariants) {
         let Self { log, commit, .. } = *self;
-        laws.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
-        laws.hold(log.snapshot_index() <= commit, "only what is chosen is in a snapshot");
-        laws.hold(self.applied <= commit, "only what is chosen is applied");
-        laws.hold(self.watermark <= commit, "the watermark covers chosen slots only");
-        laws.hold(log.holds((Index::ZERO, commit), Generation::ZERO), "the chosen prefix has no holes");
-        log.check(laws);
+        invariants.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
+        invariants.hold(log.snapshot_index() <= commit, "only what is chosen is in a snapshot");
+        invariants.hold(self.applied <= commit, "only what is chosen is applied");
+        invariants.hold(self.watermark <= commit, "the watermark covers chosen slots only");
+        invariants.hold(log.holds(Index::ZERO, commit, Generation::ZERO), "no committed slot is a hole");
+        log.check(invariants);
         for run in log.runs() {
-            laws.hold(run.generation <= self.acceptor.promised(), "an accepted ballot was promised");
-            laws.hold(run.first <= run.last, "runs are not empty");
+            invariants.hold(run.generation <= self.acceptor.promised(), "an accepted ballot was promised");
+            invariants.hold(run.first <= run.last, "runs are not empty");
         }
     }
 
     /// Panics if a single step must not lead from this state to `after`.
-    pub(crate) fn check_step(&self, after: &Self, laws: &mut Invariants) {
+    pub(crate) fn check_step(&self, after: &Self, invariants: &mut Invariants) {
         let promised = self.acceptor.promised();
-        laws.hold(self.node == after.node, "a member keeps its id");
-        laws.hold(promised <= after.acceptor.promised(), "promises only grow");
-        laws.hold(self.commit <= after.commit, "what is chosen stays chosen");
-        laws.hold(self.applied <= after.applied, "what is applied stays applied");
-        laws.hold(self.log.compacted() <= after.log.compacted(), "what is compacted stays compacted");
+        invariants.hold(self.node == after.node, "a member keeps its id");
+        invariants.hold(promised <= after.acceptor.promised(), "promises only grow");
+        invariants.hold(self.commit <= after.commit, "what is chosen stays chosen");
+        invariants.hold(self.applied <= after.applied, "what is applied stays applied");
+        invariants.hold(self.log.compacted() <= after.log.compacted(), "what is compacted stays compacted");
         let (seen, seen_after) = (self.acceptor.round_seen(), after.acceptor.round_seen());
-        laws.hold(seen <= seen_after, "rounds that were seen are not forgotten");
+        invariants.hold(seen <= seen_after, "rounds that were seen are not forgotten");
         for run in self.log.runs().iter().filter(|run| run.last > after.log.compacted()) {
             for slot in [run.first.max(after.log.compacted().next()), run.last] {
                 let now = after.log.ballot_at(slot);
-                laws.hold(
+                invariants.hold(
                     now >= Some(run.generation),
                     "the ballot of a slot only grows, and no slot is emptied",
                 );
                 let kept = slot > self.commit || now == Some(run.generation);
-                laws.hold(kept, "a slot that is known to be chosen is not written again");
+                invariants.hold(kept, "a slot that is known to be chosen is not written again");
             }
         }
         for run in after.log.runs() {
             let new = self.log.ballot_at(run.last) != Some(run.generation) && run.last > after.commit;
-            laws.hold(
+            invariants.hold(
                 !new || run.generation >= promised,
                 "below the promise only chosen values are accepted",
             );
@@ -65,11 +65,11 @@ impl ChosenState<'_> {
 }
 
 /// Panics unless every phase 1 quorum of these voters intersects every phase 2 quorum.
-pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, laws: &mut Invariants) {
+pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, invariants: &mut Invariants) {
     let voters = membership.voters().len();
     let size = |phase| quorums.size(phase, voters);
-    laws.hold(
+    invariants.hold(
         quorum::intersect(voters, size(Phase::One), size(Phase::Two)),
-        "a quorum of promises and a quorum of acceptances always meet",
+        "a quorum of promises and a quorum of acceptances always intersect",
     );
 }

@@ -22,7 +22,7 @@ impl Learner {
     }
 
     /// Records the commit index that member `from` has reported.
-    pub(crate) fn hear(&mut self, from: NodeId, commit: Index) {
+    pub(crate) fn observe_commit(&mut self, from: NodeId, commit: Index) {
         if commit >= self.chosen_elsewhere {
             (self.chosen_elsewhere, self.source) = (commit, from);
         }
@@ -36,13 +36,15 @@ impl Learner {
 
     /// Handles chosen entries from a member whose commit index is `reported`. If the entries advanced this member's commit index from
     /// `before` to `commit`, returns the member to ask for more.
-    pub(crate) fn learnt(
+    pub(crate) fn on_entries(
         &mut self,
-        (from, reported): (NodeId, Index),
-        (before, commit): (Index, Index),
+        from: NodeId,
+        reported: Index,
+        before: Index,
+        commit: Index,
     ) -> Option<NodeId> {
         if !self.knows_of(reported) {
-            self.hear(from, reported);
+            self.observe_commit(from, reported);
         }
         if commit > before { self.ask(commit) } else { None }
     }

@@ -5,4 +5,4 @@ mod learner;
 mod pending_send;
 
 pub(crate) use learner::Learner;
-pub(crate) use pending_send::{Purpose, Supplies, Supply};
+pub(crate) use pending_send::{PendingSend, PendingSends, Purpose};

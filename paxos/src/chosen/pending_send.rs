@@ -7,11 +7,11 @@ use crate::log::Ballots as _;
 
 /// The pending sends of all members, sorted by node id. `A` identifies a proposer's request for accepted values.
 #[derive(Clone, Hash, Debug)]
-pub(crate) struct Supplies<A>(Vec<Supply<A>>);
+pub(crate) struct PendingSends<A>(Vec<PendingSend<A>>);
 
 /// The entries that are waiting to be sent to one member.
 #[derive(Clone, Hash, Debug)]
-pub(crate) struct Supply<A> {
+pub(crate) struct PendingSend<A> {
     pub(crate) to: NodeId,
     /// True if this member's current proposal is to be sent. Only leaderless Paxos sets this.
     pub(crate) proposed: bool,
@@ -20,7 +20,7 @@ pub(crate) struct Supply<A> {
     /// The first of the chosen slots to send.
     pub(crate) chosen: Option<Index>,
     /// Set from the request for a range until the node reports whether it sent the range.
-    pub(crate) filling: Option<Purpose>,
+    pub(crate) loading: Option<Purpose>,
 }
 
 /// The kind of entries in a requested range.
@@ -31,45 +31,47 @@ pub(crate) enum Purpose {
     Chosen,
 }
 
-impl<A> Default for Supplies<A> {
+impl<A> Default for PendingSends<A> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<A> Supplies<A> {
+impl<A> PendingSends<A> {
     /// Returns the pending send for member `to`, creating it if necessary.
-    pub(crate) fn of(&mut self, to: NodeId) -> &mut Supply<A> {
-        let at = self.0.iter().position(|supply| supply.to == to).unwrap_or_else(|| self.add(to));
+    pub(crate) fn of(&mut self, to: NodeId) -> &mut PendingSend<A> {
+        let at = self.0.iter().position(|pending| pending.to == to).unwrap_or_else(|| self.add(to));
         &mut self.0[at]
     }
 
     /// Inserts an empty pending send for member `to`, and returns its position.
     #[cold]
     fn add(&mut self, to: NodeId) -> usize {
-        let at = self.0.partition_point(|supply| supply.to < to);
-        self.0.insert(at, Supply { to, proposed: false, accepted: None, chosen: None, filling: None });
+        let at = self.0.partition_point(|pending| pending.to < to);
+        self.0.insert(at, PendingSend { to, proposed: false, accepted: None, chosen: None, loading: None });
         at
     }
 
     /// Returns true if any member waits for entries.
-    pub(crate) fn are_wanted(&self) -> bool {
-        self.0.iter().any(|supply| supply.proposed || supply.accepted.is_some() || supply.chosen.is_some())
+    pub(crate) fn has_requests(&self) -> bool {
+        self.0
+            .iter()
+            .any(|pending| pending.proposed || pending.accepted.is_some() || pending.chosen.is_some())
     }
 
     /// Returns the pending sends for which no range is being loaded.
-    pub(crate) fn idle(&mut self) -> impl Iterator<Item = &mut Supply<A>> {
-        self.0.iter_mut().filter(|supply| supply.filling.is_none())
+    pub(crate) fn idle(&mut self) -> impl Iterator<Item = &mut PendingSend<A>> {
+        self.0.iter_mut().filter(|pending| pending.loading.is_none())
     }
 
     /// Records that the requested range was sent to member `to`, and returns the kind of that range.
     pub(crate) fn sent(&mut self, to: NodeId) -> Option<Purpose> {
-        let supply = self.of(to);
-        let purpose = supply.filling.take();
+        let pending = self.of(to);
+        let purpose = pending.loading.take();
         match purpose {
-            Some(Purpose::Proposed) => supply.proposed = false,
-            Some(Purpose::Accepted) => supply.accepted = None,
-            Some(Purpose::Chosen) => supply.chosen = None,
+            Some(Purpose::Proposed) => pending.proposed = false,
+            Some(Purpose::Accepted) => pending.accepted = None,
+            Some(Purpose::Chosen) => pending.chosen = None,
             None => {}
         }
         purpose
@@ -78,8 +80,10 @@ impl<A> Supplies<A> {
     /// Handles a request for the chosen entries from `slot` on. Any member responds. Compacted entries are replaced by a snapshot.
     pub(crate) fn on_ask<M>(
         &mut self,
-        (from, slot): (NodeId, Index),
-        (log, commit): (&TrackedLog, Index),
+        from: NodeId,
+        slot: Index,
+        log: &TrackedLog,
+        commit: Index,
         effects: &mut Effects<M>,
     ) {
         if slot > commit || slot == Index::ZERO {
@@ -93,11 +97,12 @@ impl<A> Supplies<A> {
     }
 }
 
-impl<A> Supply<A> {
+impl<A> PendingSend<A> {
     /// Requests the next run of chosen entries with the same ballot, if the member lacks any. `message` builds the message for that ballot.
-    pub(crate) fn supply_chosen<M>(
+    pub(crate) fn send_chosen<M>(
         &mut self,
-        (log, commit): (&TrackedLog, Index),
+        log: &TrackedLog,
+        commit: Index,
         bytes_max: usize,
         message: impl FnOnce(Generation) -> M,
         effects: &mut Effects<M>,

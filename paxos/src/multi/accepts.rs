@@ -15,14 +15,14 @@ const NOOPS_MIN: u64 = 64;
 
 impl MultiPaxos {
     /// Sends all that is due at the end of a proposer's step: read heartbeats, phase 1 requests, catch-up entries and proposals.
-    pub(super) fn send_what_is_due(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn send_due_messages(&mut self, effects: &mut Effects<Message>) {
         if matches!(&self.state, State::Proposing(leading) if leading.reads.is_round_due()) {
             self.send_heartbeats(effects);
         }
         self.pull_reports(effects);
-        self.propose_what_is_left(effects); // this member's own report needs no message
+        self.propose_open_slots(effects); // this member's own report needs no message
         self.send_past_entries();
-        self.supply_what_is_wanted(effects);
+        self.send_requested_entries(effects);
         // Without a quorum of promises the ballot may not even be durable here, so it must not be sent.
         if self.has_promises() {
             self.send_accepts(effects);
@@ -41,17 +41,17 @@ impl MultiPaxos {
     #[inline(never)] // most steps have nothing to send
     fn send_unsent(&mut self, effects: &mut Effects<Message>) {
         let Self { state: State::Proposing(leading), log, limits, .. } = self else { return };
-        let info = leading.info(self.commit, self.acceptor.sizes());
+        let info = leading.info(self.commit, self.acceptor.quorum_config());
         let end = self.commit.plus(self.window);
         let Leadership { ballot, peers, noops, .. } = &mut **leading;
         for peer in peers.iter_mut().filter(|peer| peer.lacks_proposals(log.last())) {
-            let supply = self.supplies.of(peer.id);
-            while supply.filling.is_none()
+            let pending = self.pending_sends.of(peer.id);
+            while pending.loading.is_none()
                 && peer.may_send(limits)
                 && let Some((first, last)) = peer.due(log, *ballot).filter(|(first, _)| *first <= end)
             {
                 let last = last.min(end);
-                let (cut, are_noops) = noops.cut((first, last), NOOPS_MIN);
+                let (cut, are_noops) = noops.cut(first, last, NOOPS_MIN);
                 if are_noops {
                     let mut last_noop = cut;
                     if mutated("paxos/noops-over-values") {
@@ -63,7 +63,7 @@ impl MultiPaxos {
                     // The receiver expands the range into entries, so flow control counts the size of those entries.
                     peer.sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
                 } else {
-                    (supply.filling, peer.filling) = (Some(Purpose::Proposed), true);
+                    (pending.loading, peer.loading) = (Some(Purpose::Proposed), true);
                     let message = Message { ballot: *ballot, body: Body::Accept(info) };
                     let range = EntryRange { first, last: cut, bytes_max: limits.frame_bytes_max };
                     effects.send_entries(peer.id, message, range);
@@ -79,8 +79,8 @@ impl MultiPaxos {
             return;
         }
         let State::Proposing(leading) = &mut self.state else { return };
-        let info = leading.info(self.commit, self.acceptor.sizes());
-        for peer in leading.peers.iter_mut().filter(|peer| peer.lacks_news(info.commit)) {
+        let info = leading.info(self.commit, self.acceptor.quorum_config());
+        for peer in leading.peers.iter_mut().filter(|peer| peer.lacks_commit(info.commit)) {
             peer.commit_sent = info.commit;
             let message = Message { ballot: leading.ballot, body: Body::Commit(info) };
             effects.send(peer.id, After::Now, message);

@@ -29,7 +29,7 @@ use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
 const QUORUMS: &str = "quorums of the configured sizes would not intersect among so many voters";
-const NOT_NOW: &str = "this leader cannot propose in this moment; ask again";
+const NOT_NOW: &str = "the leader is still recovering or is transferring leadership; retry the request";
 
 impl MultiPaxos {
     /// Handles a request to change the membership to `target`.
@@ -62,7 +62,7 @@ impl MultiPaxos {
         if self.change.is_under_way() || self.is_change_open() || !self.is_settled() {
             return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
-        if leading.barrier().is_none() || self.handover.is_under_way() {
+        if leading.barrier().is_none() || self.transfer.is_under_way() {
             return Err(Refusal::NotYet(NOT_NOW));
         }
         Ok(())
@@ -70,9 +70,9 @@ impl MultiPaxos {
 
     /// Records in the log the store id of a member that has none yet. The entry is never proposed between two steps of a membership change,
     /// but may precede the step that promotes a member to voter.
-    pub(super) fn on_store_met(&mut self, member: NodeId, store: StoreId) {
+    pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let State::Proposing(leading) = &self.state else { return };
-        let may_propose = leading.barrier().is_some() && !self.handover.is_under_way();
+        let may_propose = leading.barrier().is_some() && !self.transfer.is_under_way();
         let newest = self.configurations.newest();
         if !may_propose
             || self.change.is_written()
@@ -135,7 +135,7 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else { return };
         for id in members.iter().copied().filter(|member| *member != node) {
             let store = self.configurations.in_force().store(id);
-            let anew = Peer::new((id, store), commit.next(), now);
+            let fresh = Peer::new(id, store, commit.next(), now);
             let peers = &mut leading.peers;
             match peers.binary_search_by_key(&id, |peer| peer.id) {
                 Ok(at) => {
@@ -143,12 +143,12 @@ impl MultiPaxos {
                     is_replaced &= !mutated("paxos/peer-outlives-its-disk");
                     // The recorded progress and promise do not apply to a different disk.
                     if is_replaced {
-                        peers[at] = anew;
+                        peers[at] = fresh;
                         leading.phase_one.forget(id);
                     }
                     (peers[at].store, peers[at].leaving) = (store, None);
                 }
-                Err(at) => peers.insert(at, anew),
+                Err(at) => peers.insert(at, fresh),
             }
         }
         for peer in leading.peers.iter_mut().filter(|peer| !members.contains(&peer.id)) {
@@ -202,7 +202,7 @@ impl MultiPaxos {
         }
         if !self.change.is_under_way() && !is_voter && !self.is_change_open() {
             let target = self.transfer_target();
-            if self.handover.retire(target, self.timers.now, &self.timers.timing) {
+            if self.transfer.retire(target, self.timers.now, &self.timers.timing) {
                 self.step_down(effects);
             }
         }
@@ -210,11 +210,11 @@ impl MultiPaxos {
 
     /// Checks the catch-up progress of new voters, and returns a voter that has timed out, if any.
     fn find_late(&mut self) -> Option<NodeId> {
-        let Self { node, commit, patience, configurations, timers, change, state, .. } = self;
+        let Self { node, commit, catch_up_timeout, configurations, timers, change, state, .. } = self;
         let State::Proposing(leading) = state else { return None };
         let progress = |id| leading.peer(id).map(|peer| (peer.commit, peer.contact.0));
         let current = (*node, configurations.newest());
-        change.find_late((timers.now, *commit), (&timers.timing, *patience), current, progress)
+        change.find_late((timers.now, *commit), (&timers.timing, *catch_up_timeout), current, progress)
     }
 
     /// Returns true if quorums of both phases among the newest voters have persisted a commit index that covers the old voters' slots.

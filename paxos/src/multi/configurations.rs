@@ -58,7 +58,7 @@ impl Configurations {
     }
 
     /// Returns the last slot that is known to be governed by the same membership as `slot`.
-    pub(super) fn last_alike(&self, slot: Index) -> Index {
+    pub(super) fn last_with_same_voters(&self, slot: Index) -> Index {
         if slot < self.effective_from { self.effective_from.prev() } else { Index(u64::MAX) }
     }
 

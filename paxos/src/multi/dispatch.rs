@@ -24,63 +24,63 @@ impl MultiPaxos {
         let ballot = message.ballot;
         match message.body {
             Body::PreElect { commit, sizes } => {
-                if self.is_alike(from, sizes, effects) {
-                    self.on_pre_elect(from, ballot, commit, effects);
+                if self.has_same_config(from, sizes, effects) {
+                    self.on_pre_vote(from, ballot, commit, effects);
                 }
             }
             Body::PreElectAck { agreed, commit, promised } => {
-                self.on_pre_elect_ack(from, ballot, agreed, promised, effects);
-                self.hear_commit(from, commit, effects);
+                self.on_pre_vote_response(from, ballot, agreed, promised, effects);
+                self.on_peer_commit(from, commit, effects);
             }
             Body::Prepare { from: slot, after, sizes } => {
-                if self.is_alike(from, sizes, effects) {
-                    self.on_prepare(from, ballot, (slot, after), effects);
+                if self.has_same_config(from, sizes, effects) {
+                    self.on_prepare(from, ballot, slot, after, effects);
                 }
             }
             Body::Promise { from: slot, upto, accepted, commit, last } => {
                 let part = Part { from: slot, upto, accepted, last };
                 self.on_promise(from, ballot, part, commit, entries);
-                self.hear_commit(from, commit, effects);
+                self.on_peer_commit(from, commit, effects);
             }
             Body::Nack { promised } => self.on_nack(ballot, promised, effects),
             Body::Accept(info) => {
-                if self.hear_leader(from, ballot, info, effects) {
+                if self.on_leader_message(from, ballot, info, effects) {
                     self.on_accept(from, ballot, info.round, entries, effects);
                     self.follow_commit(effects);
                 }
             }
             Body::AcceptNoops { tidings: info, first, last } => {
-                if self.hear_leader(from, ballot, info, effects) {
-                    self.on_accept_noops(from, ballot, info.round, (first, last), effects);
+                if self.on_leader_message(from, ballot, info, effects) {
+                    self.on_accept_noops(from, ballot, info.round, first, last, effects);
                     self.follow_commit(effects);
                 }
             }
             Body::Heartbeat(info) => {
-                if self.hear_leader(from, ballot, info, effects) {
+                if self.on_leader_message(from, ballot, info, effects) {
                     self.follow_commit(effects);
                     self.catch_up(effects);
-                    let body = self.heard(info.round);
+                    let body = self.heartbeat_response(info.round);
                     effects.send(from, After::Now, Message { ballot, body });
                 }
             }
             Body::Commit(info) => {
-                if self.hear_leader(from, ballot, info, effects) {
+                if self.on_leader_message(from, ballot, info, effects) {
                     self.follow_commit(effects);
                 }
             }
             Body::Accepted { first, last, commit, round } => {
-                self.hear_peer(from, ballot, round, commit);
+                self.on_peer_response(from, ballot, round, commit);
                 self.on_accepted(from, ballot, first, last);
-                self.hear_commit(from, commit, effects);
+                self.on_peer_commit(from, commit, effects);
             }
             Body::Heard { commit, round, remembered } => {
-                self.hear_peer(from, ballot, round, commit);
-                self.on_heard(from, ballot, remembered);
-                self.hear_commit(from, commit, effects);
+                self.on_peer_response(from, ballot, round, commit);
+                self.on_heartbeat_response(from, ballot, remembered);
+                self.on_peer_commit(from, commit, effects);
             }
             Body::TakeOver => self.on_take_over(from, ballot, effects),
             Body::Ask { from: slot } => {
-                self.supplies.on_ask((from, slot), (&self.log, self.commit), effects);
+                self.pending_sends.on_ask(from, slot, &self.log, self.commit, effects);
             }
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
         }

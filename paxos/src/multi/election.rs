@@ -12,7 +12,7 @@ use crate::quorum_config::QuorumConfig;
 
 /// The state of a pre-vote.
 #[derive(Clone, Hash, Debug)]
-pub(super) struct PreElection {
+pub(super) struct PreVote {
     /// Identifies the pre-vote, so that late responses to earlier pre-votes do not count. This ballot is not promised.
     pub(super) ballot: Generation,
     /// The members that granted the pre-vote, including the candidate.
@@ -40,8 +40,8 @@ impl MultiPaxos {
             effects.fatal = Some("ballots are exhausted; the promise on disk is damaged".to_owned());
             return;
         };
-        self.state = State::PreElection(PreElection { ballot, agreed: vec![self.node], needs_all });
-        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.sizes() };
+        self.state = State::PreVote(PreVote { ballot, agreed: vec![self.node], needs_all });
+        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.quorum_config() };
         for voter in self.other_voters() {
             effects.send(voter, After::Now, Message { ballot, body });
         }
@@ -49,11 +49,11 @@ impl MultiPaxos {
     }
 
     /// Schedules an early campaign, staggered by this member's position among the voters, if the member has no active leader.
-    pub(super) fn hasten_by_place(&mut self) {
+    pub(super) fn schedule_early_campaign(&mut self) {
         let place = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
         let waits = match &self.state {
-            State::Following(following) => !following.heard,
-            State::PreElection(pre_election) => pre_election.needs_all,
+            State::Following(following) => !following.leader_active,
+            State::PreVote(pre_vote) => pre_vote.needs_all,
             State::Proposing(_) => false,
         };
         if let Some(place) = place.filter(|_| waits) {
@@ -66,9 +66,9 @@ impl MultiPaxos {
     fn exchange_commits(&mut self, effects: &mut Effects<Message>) {
         let Some(ballot) = self.acceptor.next_ballot(self.node) else { return };
         if let State::Following(following) = &mut self.state {
-            following.heard = false; // stop waiting for entries from the lost leader
+            following.leader_active = false; // stop waiting for entries from the lost leader
         }
-        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.sizes() };
+        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.quorum_config() };
         for member in self.configurations.members().into_iter().filter(|member| *member != self.node) {
             effects.send(member, After::Now, Message { ballot, body });
         }
@@ -80,7 +80,7 @@ impl MultiPaxos {
     }
 
     /// Responds to a pre-vote request. The promise does not change (omnipaxos #1: ballots that spread by gossip depose healthy leaders).
-    pub(super) fn on_pre_elect(
+    pub(super) fn on_pre_vote(
         &mut self,
         from: NodeId,
         ballot: Generation,
@@ -90,19 +90,19 @@ impl MultiPaxos {
         let agreed = !self.has_live_leader() && !self.is_lease_granted();
         let body = Body::PreElectAck { agreed, commit: self.commit, promised: self.acceptor.promised() };
         effects.send(from, After::Now, Message { ballot, body });
-        self.hear_commit(from, commit, effects);
+        self.on_peer_commit(from, commit, effects);
     }
 
     /// Returns true if a candidate or proposer has the same [`QuorumConfig`] as this member. Other senders get no response, so a
     /// misconfigured minority never starts a ballot and never persists its settings.
-    pub(super) fn is_alike(
+    pub(super) fn has_same_config(
         &mut self,
         from: NodeId,
         theirs: QuorumConfig,
         effects: &mut Effects<Message>,
     ) -> bool {
-        let (ours, newest) = (self.acceptor.sizes(), self.configurations.newest());
-        self.mismatched.meet((from, theirs), ours, newest).unwrap_or_else(|problem| {
+        let (ours, newest) = (self.acceptor.quorum_config(), self.configurations.newest());
+        self.mismatched.check(from, theirs, ours, newest).unwrap_or_else(|problem| {
             effects.fatal = Some(problem);
             false
         })
@@ -112,13 +112,15 @@ impl MultiPaxos {
     /// within that time.
     fn has_live_leader(&mut self) -> bool {
         match &self.state {
-            State::Following(following) => following.heard && !self.timers.is_long_ago(self.timers.contact),
+            State::Following(following) => {
+                following.leader_active && !self.timers.is_long_ago(self.timers.contact)
+            }
             State::Proposing(_) => self.has_quorum_contact(),
-            State::PreElection(_) => false,
+            State::PreVote(_) => false,
         }
     }
 
-    pub(super) fn on_pre_elect_ack(
+    pub(super) fn on_pre_vote_response(
         &mut self,
         from: NodeId,
         ballot: Generation,
@@ -126,27 +128,27 @@ impl MultiPaxos {
         promised: Generation,
         effects: &mut Effects<Message>,
     ) {
-        self.acceptor.see(promised);
-        if let State::PreElection(pre_election) = &mut self.state
-            && pre_election.ballot == ballot
+        self.acceptor.observe(promised);
+        if let State::PreVote(pre_vote) = &mut self.state
+            && pre_vote.ballot == ballot
             && agreed
-            && !pre_election.agreed.contains(&from)
+            && !pre_vote.agreed.contains(&from)
         {
-            pre_election.agreed.push(from);
+            pre_vote.agreed.push(from);
             self.count_agreement(effects);
         }
     }
 
     /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase 1 to be elected, and phase 2 to stay.
     fn count_agreement(&mut self, effects: &mut Effects<Message>) {
-        let State::PreElection(pre_election) = &self.state else { return };
-        let agrees = |voter| pre_election.agreed.contains(&voter);
+        let State::PreVote(pre_vote) = &self.state else { return };
+        let agrees = |voter| pre_vote.agreed.contains(&voter);
         let both = |membership: &Membership| {
             self.quorums.holds(Phase::One, membership, agrees)
                 && self.quorums.holds(Phase::Two, membership, agrees)
         };
         let is_unanimous = self.other_voters().into_iter().all(agrees);
-        if self.configurations.in_use().all(both) && (is_unanimous || !pre_election.needs_all) {
+        if self.configurations.in_use().all(both) && (is_unanimous || !pre_vote.needs_all) {
             self.begin_ballot(Generation::ZERO, effects);
         }
     }
@@ -160,14 +162,14 @@ impl MultiPaxos {
         self.timers.draw_election();
         let (now, commit) = (self.timers.now, self.commit);
         let leading =
-            Leadership::new(self.node, (ballot, after), &self.configurations, (commit, self.log.last()), now);
+            Leadership::new(self.node, ballot, after, &self.configurations, commit, self.log.last(), now);
         self.state = State::Proposing(Box::new(leading));
         self.timers.leads_since = now;
         let mut durable = self.acceptor.unsynced().map_or(After::Now, After::Durable);
         if mutated("paxos/ballot-before-sync") {
             durable = After::Now;
         }
-        let body = Body::Prepare { from: commit.next(), after, sizes: self.acceptor.sizes() };
+        let body = Body::Prepare { from: commit.next(), after, sizes: self.acceptor.quorum_config() };
         for voter in self.other_voters() {
             effects.send(voter, durable, Message { ballot, body });
         }
@@ -195,7 +197,7 @@ impl MultiPaxos {
             if mutated("paxos/ballot-raised-while-leading") {
                 let State::Proposing(leading) = &mut self.state else { return };
                 leading.ballot = self.acceptor.next_ballot(self.node).unwrap_or(ballot);
-                return self.acceptor.promise(leading.ballot, (self.timers.now, &mut self.log), effects);
+                return self.acceptor.promise(leading.ballot, self.timers.now, &mut self.log, effects);
             }
             self.step_down(effects);
         }
@@ -212,7 +214,7 @@ impl MultiPaxos {
         if let State::Proposing(leading) = &mut self.state {
             leading.reads.refuse_all(effects);
             self.change.stop_leading(false, effects);
-            self.handover.stop_leading();
+            self.transfer.stop_leading();
             self.timers.draw_election();
         }
     }

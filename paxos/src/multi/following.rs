@@ -7,13 +7,13 @@ use super::messages::NOOPS_MAX;
 use super::phase_one::Part;
 use super::{Body, LeaderInfo, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, is_well_formed};
-use crate::quorum_config::differ;
+use crate::quorum_config::mismatch_error;
 
 /// A follower's view of the proposer whose ballot it has promised.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Following {
     /// True from the proposer's first message until the election timeout expires.
-    pub(super) heard: bool,
+    pub(super) leader_active: bool,
     /// The slot of the leader's barrier no-op. Zero until the leader accepts proposals.
     barrier: Index,
     /// The highest commit index that the leader has announced.
@@ -23,7 +23,7 @@ pub(super) struct Following {
 impl Following {
     /// Returns true if the leader is active and accepts proposals.
     pub(super) fn serving(&self) -> bool {
-        self.heard && self.barrier > Index::ZERO
+        self.leader_active && self.barrier > Index::ZERO
     }
 
     /// Returns the slot of the leader's barrier no-op, if the leader is serving.
@@ -41,13 +41,14 @@ impl MultiPaxos {
         &mut self,
         from: NodeId,
         ballot: Generation,
-        (slot, after): (Index, Generation),
+        slot: Index,
+        after: Generation,
         effects: &mut Effects<Message>,
     ) {
         if ballot.node != from {
             return;
         }
-        if !self.acceptor.obeys(ballot) {
+        if !self.acceptor.allows(ballot) {
             return self.nack(from, ballot, effects);
         }
         if ballot > self.acceptor.promised() && !self.may_promise(from, after) {
@@ -56,14 +57,14 @@ impl MultiPaxos {
         if ballot > self.acceptor.promised() {
             self.promise(ballot, effects);
             if let State::Following(following) = &mut self.state {
-                following.heard = true;
+                following.leader_active = true;
             }
             self.timers.contact = self.timers.now;
             self.timers.draw_election();
         }
         let part = self.report(slot);
         match (self.acceptor.unsynced(), part.accepted == Generation::ZERO) {
-            (None, false) => self.supplies.of(from).accepted = Some((ballot, slot)),
+            (None, false) => self.pending_sends.of(from).accepted = Some((ballot, slot)),
             // A message with entries cannot wait for a write, so the first response has none, and the proposer asks again.
             (Some(seq), false) => {
                 let nothing = Part { upto: part.from.prev(), accepted: Generation::ZERO, ..part };
@@ -109,7 +110,7 @@ impl MultiPaxos {
 
     /// Validates and records a message from the leader of `ballot`, which has a quorum of promises. Returns `false` if the message must
     /// not be processed further.
-    pub(super) fn hear_leader(
+    pub(super) fn on_leader_message(
         &mut self,
         from: NodeId,
         ballot: Generation,
@@ -119,16 +120,16 @@ impl MultiPaxos {
         if ballot.node != from {
             return false; // only a ballot's owner may send messages at that ballot
         }
-        if !self.acceptor.obeys(ballot) {
+        if !self.acceptor.allows(ballot) {
             self.nack(from, ballot, effects);
             return false;
         }
         if !self.may_follow(ballot) {
             return false;
         }
-        let sizes = self.acceptor.sizes();
-        if !sizes.fit(info.sizes) {
-            effects.fatal = Some(differ(from, info.sizes, sizes));
+        let sizes = self.acceptor.quorum_config();
+        if !sizes.matches(info.sizes) {
+            effects.fatal = Some(mismatch_error(from, info.sizes, sizes));
             return false;
         }
         self.mismatched.forget();
@@ -140,20 +141,20 @@ impl MultiPaxos {
         if !matches!(self.state, State::Following(_)) {
             self.step_down(effects);
         }
-        let mut was_heard = false;
+        let mut was_active = false;
         if let State::Following(following) = &mut self.state {
-            was_heard = std::mem::replace(&mut following.heard, true);
+            was_active = std::mem::replace(&mut following.leader_active, true);
             following.barrier = following.barrier.max(info.barrier);
             following.announced = following.announced.max(info.commit);
         }
-        if !was_heard {
+        if !was_active {
             self.timers.draw_election();
         }
         self.timers.hear_leader();
         if self.lease.is_some() {
             self.grant_lease();
         }
-        self.answer_transfer(effects);
+        self.complete_transfer(effects);
         self.give_up_earlier(effects);
         true
     }
@@ -195,7 +196,7 @@ impl MultiPaxos {
             }
         }
         if !acknowledged {
-            effects.send(from, After::Now, Message { ballot, body: self.heard(round) });
+            effects.send(from, After::Now, Message { ballot, body: self.heartbeat_response(round) });
         }
     }
 
@@ -205,7 +206,8 @@ impl MultiPaxos {
         from: NodeId,
         ballot: Generation,
         round: ReadRound,
-        (first, last): (Index, Index),
+        first: Index,
+        last: Index,
         effects: &mut Effects<Message>,
     ) {
         if first == Index::ZERO || first > last || last.since(first) >= NOOPS_MAX {
@@ -215,7 +217,7 @@ impl MultiPaxos {
         self.on_accept(from, ballot, round, &mut noops, effects);
     }
 
-    pub(super) fn heard(&self, round: ReadRound) -> Body {
+    pub(super) fn heartbeat_response(&self, round: ReadRound) -> Body {
         Body::Heard { commit: self.commit, round, remembered: self.watermark.durable() }
     }
 

@@ -20,50 +20,51 @@ impl MultiPaxos {
 
 /// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &MultiPaxos) -> u64 {
-    let mut laws = Invariants::default();
+    let mut invariants = Invariants::default();
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
-    paxos.chosen_state().check(&mut laws);
-    laws.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
-    laws.hold(paxos.given_up <= promised, "only ballots below a promised one are given up");
+    paxos.chosen_state().check(&mut invariants);
+    invariants.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
+    invariants.hold(paxos.given_up <= promised, "only ballots below a promised one are given up");
     for membership in paxos.configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
-        check_quorums(paxos.quorums, membership, &mut laws);
+        check_quorums(paxos.quorums, membership, &mut invariants);
     }
     if let Some(first) = paxos.configurations.takes_effect_at() {
-        laws.hold(
+        invariants.hold(
             first > commit,
             "a replaced membership is forgotten once the first slot is chosen without it",
         );
-        laws.hold(
+        invariants.hold(
             first <= commit.plus(paxos.window),
             "a membership that is chosen decides within the window above it",
         );
     }
     match &paxos.state {
         State::Following(following) => {
-            laws.hold(!following.heard || promised.node != paxos.node, "no member follows itself");
+            invariants
+                .hold(!following.leader_active || promised.node != paxos.node, "no member follows itself");
         }
-        State::PreElection(pre_election) => {
-            laws.hold(pre_election.ballot.node == paxos.node, "a candidate asks for a ballot of its own");
-            laws.hold(pre_election.ballot > promised, "a candidate asks for a ballot above all promised");
+        State::PreVote(pre_vote) => {
+            invariants.hold(pre_vote.ballot.node == paxos.node, "a candidate asks for a ballot of its own");
+            invariants.hold(pre_vote.ballot > promised, "a candidate asks for a ballot above all promised");
         }
-        State::Proposing(leading) => check_leading(paxos, leading, &mut laws),
+        State::Proposing(leading) => check_leading(paxos, leading, &mut invariants),
     }
-    laws.0
+    invariants.0
 }
 
-fn check_leading(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Invariants) {
+fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Invariants) {
     let (log, ballot, commit) = (&paxos.log, leading.ballot, paxos.commit);
-    laws.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
-    laws.hold(
+    invariants.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
+    invariants.hold(
         ballot == paxos.acceptor.promised(),
         "a proposer has promised its own ballot, and no higher one",
     );
     let mut others = paxos.configurations.members();
     others.retain(|id| *id != paxos.node);
     let staying = leading.peers.iter().filter(|peer| peer.leaving.is_none());
-    laws.hold(staying.map(|peer| peer.id).eq(others), "a leader sends to every other member");
+    invariants.hold(staying.map(|peer| peer.id).eq(others), "a leader sends to every other member");
     let mine = log.runs().iter().rev().find(|run| run.generation == ballot && run.last > commit);
-    laws.hold(
+    invariants.hold(
         mine.is_none_or(|run| run.last <= commit.plus(paxos.window)),
         "no value is proposed in a slot whose voters are not known yet",
     );
@@ -71,73 +72,74 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Invariants
         log.of_ballot(first, ballot).is_some_and(|(from, upto)| from == first && last <= upto)
     };
     for range in leading.own.ranges() {
-        laws.hold(range.0 > commit, "votes are kept only for what is not known to be chosen");
-        laws.hold(accepted(*range), "a leader's own vote is for what its own log holds");
+        invariants.hold(range.0 > commit, "votes are kept only for what is not known to be chosen");
+        invariants.hold(accepted(*range), "a leader's own vote is for what its own log holds");
     }
     for (first, last) in leading.noops.ranges() {
         let first = log.compacted().next().max(*first);
-        laws.hold(first > *last || accepted((first, *last)), "a proposed no-op is in the leader's own log");
+        invariants
+            .hold(first > *last || accepted((first, *last)), "a proposed no-op is in the leader's own log");
     }
     let mut newest = None;
     for (seq, first, last) in leading.writing() {
-        laws.hold(newest <= Some(seq), "writes become durable in order");
-        laws.hold(first <= last && last < leading.next, "only what is proposed is being written");
+        invariants.hold(newest <= Some(seq), "writes become durable in order");
+        invariants.hold(first <= last && last < leading.next, "only what is proposed is being written");
         newest = Some(seq);
     }
     for peer in &leading.peers {
-        check_peer(paxos, leading, peer, laws);
+        check_peer(paxos, leading, peer, invariants);
     }
-    check_recovery(paxos, leading, laws);
+    check_recovery(paxos, leading, invariants);
     if let Some(barrier) = leading.barrier() {
-        laws.hold(barrier < leading.next, "a leader's own proposals come after the barrier");
-        laws.hold(leading.next > commit, "a leader that serves has proposed all that is chosen");
-        laws.hold(log.last() < leading.next, "no free slot holds anything of an earlier ballot");
+        invariants.hold(barrier < leading.next, "a leader's own proposals come after the barrier");
+        invariants.hold(leading.next > commit, "a leader that serves has proposed all that is chosen");
+        invariants.hold(log.last() < leading.next, "no free slot holds anything of an earlier ballot");
         let next = leading.next;
         let promised = |voter| leading.phase_one.has_promised(voter);
-        laws.hold(
+        invariants.hold(
             next > leading.free_upto
                 || next > commit.plus(paxos.window)
                 || paxos.quorums.holds(Phase::One, paxos.configurations.at(next), promised),
             "a slot is free only by the promises of a quorum of its voters",
         );
     }
-    laws.0 += leading.reads.check(leading.barrier().unwrap_or_default());
+    invariants.0 += leading.reads.check(leading.barrier().unwrap_or_default());
 }
 
-fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, laws: &mut Invariants) {
+fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Invariants) {
     let (phase_one, mut bytes) = (&leading.phase_one, 0);
     for value in phase_one.values() {
         bytes += value.record_len();
-        laws.hold(value.generation < leading.ballot, "what was left is of a lower ballot");
+        invariants.hold(value.generation < leading.ballot, "a recovered value has a lower ballot");
     }
-    laws.hold(bytes == phase_one.bytes(), "every byte held is counted once");
+    invariants.hold(bytes == phase_one.bytes(), "every byte held is counted once");
     let promised = paxos.acceptor.unsynced().is_none();
-    laws.hold(
+    invariants.hold(
         promised || !phase_one.has_promised(paxos.node),
         "a proposer's own promise counts once it is durable",
     );
 }
 
-fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, laws: &mut Invariants) {
-    laws.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
-    laws.0 += peer.window.check(&paxos.limits);
+fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, invariants: &mut Invariants) {
+    invariants.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
+    invariants.0 += peer.window.check(&paxos.limits);
     for (first, last) in peer.acked.ranges() {
-        laws.hold(*first > paxos.commit, "votes are kept only for what is not known to be chosen");
-        laws.hold(*last <= paxos.log.last(), "only what was proposed is accepted");
+        invariants.hold(*first > paxos.commit, "votes are kept only for what is not known to be chosen");
+        invariants.hold(*last <= paxos.log.last(), "only what was proposed is accepted");
     }
 }
 
 /// Panics if a single step must not lead from `before` to `after`.
 pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
-    let mut laws = Invariants::default();
-    before.chosen_state().check_step(&after.chosen_state(), &mut laws);
-    laws.hold(before.given_up <= after.given_up, "what is given up stays given up");
+    let mut invariants = Invariants::default();
+    before.chosen_state().check_step(&after.chosen_state(), &mut invariants);
+    invariants.hold(before.given_up <= after.given_up, "what is given up stays given up");
     if let (State::Proposing(old), State::Proposing(new)) = (&before.state, &after.state)
         && old.ballot == new.ballot
     {
-        check_leading_step(old, new, &chosen_in_step(before, after), &mut laws);
+        check_leading_step(old, new, &chosen_in_step(before, after), &mut invariants);
     }
-    laws.0
+    invariants.0
 }
 
 /// Returns the memberships that became committed between `before` and `after`.
@@ -147,21 +149,26 @@ fn chosen_in_step(before: &MultiPaxos, after: &MultiPaxos) -> Vec<Membership> {
     new.filter_map(|entry| Membership::decode(&entry.body).ok()).collect()
 }
 
-fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership], laws: &mut Invariants) {
-    laws.hold(old.next <= new.next, "a slot is proposed in once per ballot");
-    laws.hold(
+fn check_leading_step(
+    old: &Leadership,
+    new: &Leadership,
+    chosen: &[Membership],
+    invariants: &mut Invariants,
+) {
+    invariants.hold(old.next <= new.next, "a slot is proposed in once per ballot");
+    invariants.hold(
         old.barrier().is_none() || old.barrier() == new.barrier(),
         "a ballot has one barrier, and phase 1 happens once",
     );
-    laws.0 += ReadQueue::check_step(&old.reads, &new.reads);
+    invariants.0 += ReadQueue::check_step(&old.reads, &new.reads);
     for peer in &old.peers {
         let later = new.peer(peer.id);
-        laws.hold(later.is_some() || peer.leaving.is_some(), "only removed members are forgotten");
+        invariants.hold(later.is_some() || peer.leaving.is_some(), "only removed members are forgotten");
         // Among several memberships committed in one step, a peer may have been removed and then added again with the same disk.
         let mut disks = chosen.iter().map(|membership| membership.store(peer.id));
         let has_its_disk = !disks.any(|store| peer.has_another_disk(store));
         let confirmed = later.filter(|later| has_its_disk && !peer.has_another_disk(later.store));
-        laws.hold(
+        invariants.hold(
             confirmed.is_none_or(|later| (later.commit, later.round) >= (peer.commit, peer.round)),
             "what a peer confirmed stays confirmed, as long as it has its disk",
         );
@@ -170,47 +177,48 @@ fn check_leading_step(old: &Leadership, new: &Leadership, chosen: &[Membership],
 
 /// Panics if these members of one cluster must not be in these states at the same time.
 pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
-    let mut laws = Invariants::default();
+    let mut invariants = Invariants::default();
     for (at, one) in members.iter().enumerate() {
         for other in &members[at + 1..] {
-            laws.hold(one.node != other.node, "every member has an id of its own");
-            check_configurations(one, other, &mut laws);
+            invariants.hold(one.node != other.node, "every member has an id of its own");
+            check_configurations(one, other, &mut invariants);
         }
         let State::Proposing(leading) = &one.state else { continue };
         for member in members.iter().filter(|member| member.node != one.node) {
-            check_votes(leading, member, &mut laws);
+            check_votes(leading, member, &mut invariants);
         }
-        check_leader_among(one, leading, members, &mut laws);
+        check_leader_among(one, leading, members, &mut invariants);
     }
-    laws.0
+    invariants.0
 }
 
 /// Checks that two members with the same commit index agree on the voters of every open slot, unless either is waiting to be added.
-fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, laws: &mut Invariants) {
+fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, invariants: &mut Invariants) {
     let knows_no_voters = |member: &MultiPaxos| member.configurations.newest().voters().is_empty();
     if one.commit != other.commit || knows_no_voters(one) || knows_no_voters(other) {
         return;
     }
     for slot in [one.commit.next(), one.commit.plus(one.window)] {
         let (these, those) = (one.configurations.at(slot).voters(), other.configurations.at(slot).voters());
-        laws.hold(these == those, "members with the same chosen prefix know the same voters");
+        invariants.hold(these == those, "members with the same commit index know the same voters");
     }
 }
 
-fn check_votes(leading: &Leadership, member: &MultiPaxos, laws: &mut Invariants) {
+fn check_votes(leading: &Leadership, member: &MultiPaxos, invariants: &mut Invariants) {
     let Some(peer) = leading.peer(member.node) else { return };
     for (first, last) in peer.acked.ranges() {
-        let held = member.log.holds((*first, *last), leading.ballot);
-        laws.hold(held, "what was acknowledged is held, at that ballot or a higher one");
+        let held = member.log.holds(*first, *last, leading.ballot);
+        invariants.hold(held, "what was acknowledged is held, at that ballot or a higher one");
     }
     let counted = leading.phase_one.has_promised(member.node);
-    laws.hold(
+    invariants.hold(
         !counted || member.acceptor.promised() >= leading.ballot,
         "a member that promised a ballot accepts none below it",
     );
     // Only a ballot's owner proposes values at that ballot.
     let beyond = member.log.of_ballot(leading.next, leading.ballot);
-    laws.hold(beyond.is_none(), "no member holds a value of a ballot that its proposer did not propose");
+    invariants
+        .hold(beyond.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
 /// Checks that the leader with the highest promised ballot has seen every value that may be chosen.
@@ -218,14 +226,14 @@ fn check_leader_among(
     leader: &MultiPaxos,
     leading: &Leadership,
     members: &[&MultiPaxos],
-    laws: &mut Invariants,
+    invariants: &mut Invariants,
 ) {
     let highest = members.iter().all(|member| member.acceptor.promised() <= leading.ballot);
     if !highest || leading.barrier().is_none() {
         return;
     }
     for member in members {
-        laws.hold(
+        invariants.hold(
             member.commit < leading.next,
             "a leader that serves has proposed, or learnt, all that is chosen",
         );
@@ -240,6 +248,6 @@ fn check_leader_among(
                 member.commit >= slot || member.log.ballot_at(slot) == Some(leading.ballot)
             })
         };
-        laws.hold(leader.quorums.holds(Phase::Two, membership, holds), "a quorum holds what is chosen");
+        invariants.hold(leader.quorums.holds(Phase::Two, membership, holds), "a quorum holds what is chosen");
     }
 }

@@ -2,7 +2,7 @@
 
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
-use super::peer::Past;
+use super::peer::PastEntries;
 use super::{Body, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, are_chosen};
 
@@ -10,11 +10,11 @@ impl MultiPaxos {
     /// Handles the commit index that another member has reported.
     ///
     /// A follower with an active leader waits for the entries in flight. Any other member requests missing entries at once.
-    pub(super) fn hear_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
+    pub(super) fn on_peer_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
         if from != self.node {
-            self.learner.hear(from, commit);
+            self.learner.observe_commit(from, commit);
         }
-        let waits = matches!(&self.state, State::Following(following) if following.heard);
+        let waits = matches!(&self.state, State::Following(following) if following.leader_active);
         if !waits && !self.learner.asked {
             let source = self.learner.ask(self.commit);
             self.ask(source, effects);
@@ -24,7 +24,7 @@ impl MultiPaxos {
     /// Requests chosen entries that were lost in transit, if any. Called at every heartbeat.
     pub(super) fn catch_up(&mut self, effects: &mut Effects<Message>) {
         if let State::Following(following) = &self.state {
-            self.learner.hear(self.acceptor.promised().node, following.announced);
+            self.learner.observe_commit(self.acceptor.promised().node, following.announced);
         }
         let source = self.learner.catch_up(self.commit);
         self.ask(source, effects);
@@ -51,11 +51,11 @@ impl MultiPaxos {
         let mut lacking = Vec::new();
         for peer in &mut leading.peers {
             if let Some(slot) = peer.past_from().filter(is_past) {
-                peer.past = Past::Sent;
+                peer.past = PastEntries::Sent;
                 lacking.push((peer.id, slot));
             }
         }
-        lacking.into_iter().for_each(|(peer, slot)| self.supplies.of(peer).chosen = Some(slot));
+        lacking.into_iter().for_each(|(peer, slot)| self.pending_sends.of(peer).chosen = Some(slot));
     }
 
     /// Stores chosen entries, as far as they extend the commit index without a gap.
@@ -94,7 +94,7 @@ impl MultiPaxos {
         if self.commit > before {
             self.follow_commit(effects); // higher slots that the leader proposed may have been waiting for this gap to close
         }
-        let source = self.learner.learnt((from, commit), (before, self.commit));
+        let source = self.learner.on_entries(from, commit, before, self.commit);
         self.ask(source, effects);
     }
 }

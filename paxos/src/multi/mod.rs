@@ -36,12 +36,12 @@ pub use config::MultiPaxosConfig;
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
 
 use self::configurations::Configurations;
-use self::election::PreElection;
+use self::election::PreVote;
 use self::following::Following;
 use self::proposer::Leadership;
 use self::watermark::Watermark;
 use crate::acceptor::Acceptor;
-use crate::chosen::{Learner, Supplies};
+use crate::chosen::{Learner, PendingSends};
 use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::Mismatched;
@@ -60,7 +60,7 @@ pub struct MultiPaxos {
     /// Duration of a leader lease. `None` if leases are disabled.
     lease: Option<Duration>,
     /// Maximum time for new voters to catch up.
-    patience: Duration,
+    catch_up_timeout: Duration,
 
     acceptor: Acceptor,
     /// Voters whose quorum configuration differs from this member's.
@@ -77,9 +77,9 @@ pub struct MultiPaxos {
     state: State,
     /// The membership change that this leader is executing.
     change: MembershipChange,
-    handover: Handover,
+    transfer: Handover,
     /// Entries to send. A request for a phase 1 report consists of the proposer's ballot and the first slot.
-    supplies: Supplies<(Generation, Index)>,
+    pending_sends: PendingSends<(Generation, Index)>,
     timers: ElectionTimers,
     /// Expiry of the lease granted to the current leader. Until then, only that leader gets a promise. The next promise ends the grant,
     /// because a proposer that gets the promise, or has a quorum of promises elsewhere, violates no lease.
@@ -94,7 +94,7 @@ enum State {
     /// Follows the proposer whose ballot it has promised.
     Following(Following),
     /// Runs a pre-vote.
-    PreElection(PreElection),
+    PreVote(PreVote),
     /// Collects promises, recovers the values of earlier ballots, and then serves clients as the leader.
     Proposing(Box<Leadership>),
 }
@@ -106,8 +106,8 @@ impl Engine for MultiPaxos {
     type Message = Message;
     type Options = MultiPaxosConfig;
 
-    fn recover(setup: Setup<MultiPaxosConfig>, outline: &LogSummary) -> Result<Self, StartError> {
-        start::recover(setup, outline)
+    fn recover(setup: Setup<MultiPaxosConfig>, summary: &LogSummary) -> Result<Self, StartError> {
+        start::recover(setup, summary)
     }
 
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
@@ -128,7 +128,7 @@ impl Engine for MultiPaxos {
                 self.acceptor.made_durable(seq);
                 self.watermark.made_durable(seq);
                 self.on_own_votes_durable(seq);
-                if matches!(self.state, State::Following(_)) && !self.supplies.are_wanted() {
+                if matches!(self.state, State::Following(_)) && !self.pending_sends.has_requests() {
                     return; // nothing else depends on this event
                 }
             }
@@ -140,7 +140,7 @@ impl Engine for MultiPaxos {
             Event::Sent(sent) => {
                 sent.iter().for_each(|sent| self.on_sent(sent));
                 let has_sent_all = sent.iter().all(|sent| sent.last == self.log.last());
-                if has_sent_all && !self.supplies.are_wanted() {
+                if has_sent_all && !self.pending_sends.has_requests() {
                     return; // nothing is left to send
                 }
             }
@@ -154,14 +154,14 @@ impl Engine for MultiPaxos {
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             Event::SnapshotSent { .. } => {} // a member that still lacks entries asks again
-            Event::StoreMet { member, store } => self.on_store_met(member, store),
+            Event::StoreMet { member, store } => self.record_store(member, store),
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
         }
         if matches!(self.state, State::Proposing(_)) {
             self.finish_proposer_step(effects);
         } else {
-            self.supply_what_is_wanted(effects);
+            self.send_requested_entries(effects);
         }
         self.write_watermark(effects);
     }
@@ -169,7 +169,7 @@ impl Engine for MultiPaxos {
     #[inline]
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Proposing(leading) => leading.heartbeat.0.min(self.handover.deadline()),
+            State::Proposing(leading) => leading.heartbeat.0.min(self.transfer.deadline()),
             _ if self.configurations.has_vote() || self.knows_others() => self.timers.election_due(),
             _ => Time::MAX,
         }
@@ -193,14 +193,14 @@ impl Engine for MultiPaxos {
 
     fn has_news(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
-        leading.peers.iter().any(|peer| peer.lacks_news(self.commit)) && self.has_promises()
+        leading.peers.iter().any(|peer| peer.lacks_commit(self.commit)) && self.has_promises()
     }
 
     #[inline]
     fn standing(&self) -> EngineStatus {
         let (role, leader) = match &self.state {
             State::Proposing(leading) if leading.barrier().is_some() => (Role::Leader, Some(self.node)),
-            State::Proposing(_) | State::PreElection(_) => (Role::Candidate, None),
+            State::Proposing(_) | State::PreVote(_) => (Role::Candidate, None),
             State::Following(following) => {
                 let role = if self.configurations.has_vote() { Role::Follower } else { Role::Learner };
                 (role, following.serving().then_some(self.acceptor.promised().node))
@@ -236,7 +236,7 @@ impl Engine for MultiPaxos {
             return Some(true);
         }
         let peer = leading.peer(member)?;
-        self.timers.hears_replica(peer.answered.0, peer.contact.0)
+        self.timers.hears_replica(peer.last_response.0, peer.contact.0)
     }
 
     fn commit_quorum(&self) -> usize {
@@ -252,11 +252,11 @@ impl Engine for MultiPaxos {
     }
 
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
-        self.on_pulse(member, at);
+        self.on_host_heartbeat(member, at);
     }
 
     fn hasten_election(&mut self, now: Time, is_first: bool) {
-        let waits = matches!(&self.state, State::Following(following) if !following.heard);
+        let waits = matches!(&self.state, State::Following(following) if !following.leader_active);
         self.timers.hasten_only_first(now, is_first && waits);
     }
 
@@ -292,12 +292,12 @@ impl MultiPaxos {
 
     /// Advances all work of a proposer after an event: phase 1, the commit index, reads, membership change, transfer and replication.
     fn finish_proposer_step(&mut self, effects: &mut Effects<Message>) {
-        self.propose_what_is_left(effects);
+        self.propose_open_slots(effects);
         while self.advance_chosen(effects) {}
-        self.answer_reads(effects);
+        self.complete_reads(effects);
         self.drive_change(effects);
         self.drive_transfer(effects);
-        self.send_what_is_due(effects);
+        self.send_due_messages(effects);
     }
 
     fn on_tick(&mut self, effects: &mut Effects<Message>) {
@@ -317,7 +317,7 @@ impl MultiPaxos {
     fn promise(&mut self, ballot: Generation, effects: &mut Effects<Message>) {
         self.stop_proposing(effects);
         self.state = State::Following(Following::default());
-        self.acceptor.promise(ballot, (self.timers.now, &mut self.log), effects);
+        self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
         self.granted_until = self.timers.now;
     }
 
@@ -352,7 +352,7 @@ impl MultiPaxos {
         let barrier = match &self.state {
             State::Proposing(leading) => leading.barrier(),
             State::Following(following) => following.barrier(),
-            State::PreElection(_) => None,
+            State::PreVote(_) => None,
         };
         if barrier.is_some_and(|barrier| barrier <= self.commit) && ballot > self.given_up {
             self.given_up = ballot;
@@ -379,7 +379,7 @@ impl Hash for MultiPaxos {
         } = self;
         (node, initial_members, configurations, quorums, window, acceptor, mismatched, log).hash(state);
         (self.commit, self.applied, &self.learner).hash(state);
-        (self.given_up, &self.watermark, &self.state, &self.supplies).hash(state);
-        (&self.change, &self.handover).hash(state);
+        (self.given_up, &self.watermark, &self.state, &self.pending_sends).hash(state);
+        (&self.change, &self.transfer).hash(state);
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Peer {
     /// The next slot to send.
     pub(super) next: Index,
     /// True from the request for a range of proposals until the node reports whether it sent the range.
-    pub(super) filling: bool,
+    pub(super) loading: bool,
     /// Flow control for the frames in flight.
     pub(super) window: Window,
     /// True if entries were in flight when the last heartbeat was sent, and nothing has been acknowledged since.
@@ -32,7 +32,7 @@ pub(super) struct Peer {
     /// The peer's commit index.
     pub(super) commit: Index,
     /// Progress of the peer's catch-up on entries that were chosen before this ballot.
-    pub(super) past: Past,
+    pub(super) past: PastEntries,
     /// The commit index last sent to the peer.
     pub(super) commit_sent: Index,
     /// The newest read confirmation round that the peer has acknowledged.
@@ -42,14 +42,14 @@ pub(super) struct Peer {
     /// Arrival time of the peer's last message or of its last host heartbeat, whichever is later.
     pub(super) contact: UnhashedTime,
     /// Arrival time of the peer's last message.
-    pub(super) answered: UnhashedTime,
+    pub(super) last_response: UnhashedTime,
     /// For a removed member: the time of the removal, and the commit index at which the member knows of the removal.
     pub(super) leaving: Option<(UnhashedTime, Index)>,
 }
 
 /// Progress of a peer's catch-up on entries that were chosen before the leader's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Past {
+pub(super) enum PastEntries {
     Unknown,
     /// The peer has reported its commit index.
     Reported,
@@ -59,23 +59,23 @@ pub(super) enum Past {
 
 impl Peer {
     /// Creates the progress of a peer whose replication starts at slot `next`.
-    pub(super) fn new((id, store): (NodeId, Option<StoreId>), next: Index, now: Time) -> Self {
+    pub(super) fn new(id: NodeId, store: Option<StoreId>, next: Index, now: Time) -> Self {
         Self {
             id,
             store,
             acked: Slots::default(),
             next,
-            filling: false,
+            loading: false,
             window: Window::default(),
             stalled: false,
             paused: false,
             commit: Index::ZERO,
-            past: Past::Unknown,
+            past: PastEntries::Unknown,
             commit_sent: Index::ZERO,
             round: ReadRound::default(),
             remembered: Index::ZERO,
             contact: UnhashedTime(now),
-            answered: UnhashedTime(now),
+            last_response: UnhashedTime(now),
             leaving: None,
         }
     }
@@ -97,13 +97,13 @@ impl Peer {
     }
 
     /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry it.
-    pub(super) fn lacks_news(&self, commit: Index) -> bool {
-        self.commit_sent < commit && !self.filling
+    pub(super) fn lacks_commit(&self, commit: Index) -> bool {
+        self.commit_sent < commit && !self.loading
     }
 
     /// Returns true if proposals up to `last` still have to be requested from the log for this peer.
     pub(super) fn lacks_proposals(&self, last: Index) -> bool {
-        self.next <= last && !self.filling
+        self.next <= last && !self.loading
     }
 
     /// Records that the entries `first..=last` were sent.
@@ -124,9 +124,9 @@ impl Peer {
     }
 
     /// Records the peer's commit index. Slots up to that index need no acknowledgement.
-    pub(super) fn knows(&mut self, commit: Index) {
-        if self.past == Past::Unknown {
-            self.past = Past::Reported;
+    pub(super) fn update_commit(&mut self, commit: Index) {
+        if self.past == PastEntries::Unknown {
+            self.past = PastEntries::Reported;
         }
         if commit > self.commit {
             self.commit = commit;
@@ -137,16 +137,16 @@ impl Peer {
 
     /// Returns the slot after the peer's commit index, unless that index is unknown or catch-up entries were already sent.
     pub(super) fn past_from(&self) -> Option<Index> {
-        (self.past == Past::Reported).then_some(self.commit.next())
+        (self.past == PastEntries::Reported).then_some(self.commit.next())
     }
 
     /// Records that a heartbeat is being sent. The entries in flight should be acknowledged before the heartbeat response.
-    pub(super) fn expect_answer(&mut self) {
+    pub(super) fn expect_response(&mut self) {
         self.stalled = !self.window.is_empty();
     }
 
     /// Handles a heartbeat response. The peer is reachable, so if nothing was acknowledged since the heartbeat, the entries in flight are lost.
-    pub(super) fn heard(&mut self) {
+    pub(super) fn on_heartbeat_response(&mut self) {
         self.paused = false;
         if self.stalled {
             self.rewind();
@@ -154,7 +154,7 @@ impl Peer {
     }
 
     /// Pauses replication to an unreachable peer, and treats the entries in flight as lost.
-    pub(super) fn lost(&mut self) {
+    pub(super) fn on_unreachable(&mut self) {
         self.paused = true;
         self.rewind();
     }
@@ -165,8 +165,8 @@ impl Peer {
     }
 
     /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn it.
-    pub(super) fn is_gone(&self, now: Time, patience: Duration) -> bool {
-        self.leaving.is_some_and(|(since, news)| self.commit >= news || now.since(since.0) >= patience)
+    pub(super) fn is_gone(&self, now: Time, timeout: Duration) -> bool {
+        self.leaving.is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
     }
 
     /// Returns true if the peer is reachable and holds all of this ballot's proposals below `next`.

@@ -208,7 +208,7 @@ impl MultiPaxos {
                 effects.send(
                     report.voter,
                     After::Now,
-                    Message { ballot, body: Body::Prepare { from, after, sizes: acceptor.sizes() } },
+                    Message { ballot, body: Body::Prepare { from, after, sizes: acceptor.quorum_config() } },
                 );
             }
         }
@@ -223,14 +223,14 @@ impl MultiPaxos {
         if part.accepted == Generation::ZERO {
             self.on_promise(self.node, ballot, part, self.commit, &[]);
         } else {
-            self.supplies.of(self.node).accepted = Some((ballot, from));
+            self.pending_sends.of(self.node).accepted = Some((ballot, from));
         }
     }
 
     /// Proposes recovered values, no-ops and queued entries. Called after every step of a proposer, so that the advancing window never
     /// frees a slot that phase 1 has not covered.
     #[inline]
-    pub(super) fn propose_what_is_left(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn propose_open_slots(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else { return };
         let is_free = self.is_next_slot_free(leading);
         if !is_free || !leading.queue.is_empty() || self.configurations.takes_effect_at().is_some() {
@@ -289,7 +289,7 @@ impl MultiPaxos {
             let noop = Entry::noop(Generation::ZERO, slot);
             let entry = match left {
                 _ if is_free && covered < Index(u64::MAX) => return,
-                _ if is_free && leading.frees(slot, configurations.last_alike(slot)) => noop,
+                _ if is_free && leading.frees(slot, configurations.last_with_same_voters(slot)) => noop,
                 _ if is_free => continue,
                 Some(entry) => entry,
                 None => {
@@ -301,7 +301,7 @@ impl MultiPaxos {
                 }
             };
             self.propose(entry, effects);
-            self.answer_transfer(effects);
+            self.complete_transfer(effects);
         }
     }
 }

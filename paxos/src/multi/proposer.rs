@@ -53,9 +53,11 @@ pub(super) struct Leadership {
 impl Leadership {
     pub(super) fn new(
         node: NodeId,
-        (ballot, after): (Generation, Generation),
+        ballot: Generation,
+        after: Generation,
         configurations: &Configurations,
-        (commit, last): (Index, Index),
+        commit: Index,
+        last: Index,
         now: Time,
     ) -> Self {
         let others = configurations.members().into_iter().filter(|member| *member != node);
@@ -64,7 +66,7 @@ impl Leadership {
         Self {
             ballot,
             peers: others
-                .map(|id| Peer::new((id, configurations.in_force().store(id)), commit.next(), now))
+                .map(|id| Peer::new(id, configurations.in_force().store(id), commit.next(), now))
                 .collect(),
             next: commit.next(),
             phase_one,
@@ -198,22 +200,28 @@ impl MultiPaxos {
         let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
         let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
         let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { return false };
-        let chosen = chosen.min(configurations.last_alike(commit.next()));
+        let chosen = chosen.min(configurations.last_with_same_voters(commit.next()));
         self.commit_upto(chosen, effects);
         chosen < self.log.last()
     }
 
     /// Records the contact time, read confirmation round and commit index from a peer's response.
     #[inline]
-    pub(super) fn hear_peer(&mut self, from: NodeId, ballot: Generation, round: ReadRound, commit: Index) {
+    pub(super) fn on_peer_response(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        round: ReadRound,
+        commit: Index,
+    ) {
         let State::Proposing(leading) = &mut self.state else { return };
         let (now, newest) = (self.timers.now, leading.reads.newest());
         if leading.ballot == ballot
             && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == from)
         {
-            (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
+            (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
             peer.round = peer.round.max(round.min(newest));
-            peer.knows(commit);
+            peer.update_commit(commit);
         }
     }
 
@@ -221,7 +229,7 @@ impl MultiPaxos {
     pub(super) fn contact(&mut self, from: NodeId) {
         let now = self.timers.now;
         if let Some(peer) = self.peer_mut(from) {
-            (peer.contact, peer.answered) = (UnhashedTime(now), UnhashedTime(now));
+            (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
         }
     }
 
@@ -246,27 +254,27 @@ impl MultiPaxos {
     }
 
     /// Handles a heartbeat response. Entries that were sent before the heartbeat have arrived by now, or are lost.
-    pub(super) fn on_heard(&mut self, from: NodeId, ballot: Generation, remembered: Index) {
+    pub(super) fn on_heartbeat_response(&mut self, from: NodeId, ballot: Generation, remembered: Index) {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)
         {
             peer.remembered = peer.remembered.max(remembered);
-            peer.heard();
+            peer.on_heartbeat_response();
         }
     }
 
     pub(super) fn on_unreachable(&mut self, id: NodeId) {
         if let Some(peer) = self.peer_mut(id) {
-            peer.lost();
+            peer.on_unreachable();
         }
     }
 
     /// Handles a new connection to a peer. A leader sends a heartbeat at once, and a member without a leader may campaign early.
     pub(super) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
-        self.hasten_by_place();
+        self.schedule_early_campaign();
         let State::Proposing(leading) = &self.state else { return };
         if self.has_promises() && leading.peer(id).is_some() {
-            let body = Body::Heartbeat(leading.info(self.commit, self.acceptor.sizes()));
+            let body = Body::Heartbeat(leading.info(self.commit, self.acceptor.quorum_config()));
             effects.send(id, After::Now, Message { ballot: leading.ballot, body });
         }
     }
@@ -288,14 +296,14 @@ impl MultiPaxos {
         }
         let next = self.timers.now + self.timers.timing.heartbeat;
         let is_changing = self.configurations.takes_effect_at().is_some();
-        self.handover.ask_again();
+        self.transfer.ask_again();
         if let State::Proposing(leading) = &mut self.state {
             leading.heartbeat = UnhashedTime(next);
-            leading.peers.iter_mut().for_each(Peer::expect_answer);
+            leading.peers.iter_mut().for_each(Peer::expect_response);
             leading.phase_one.ask_again();
-            let (now, patience) = (self.timers.now, self.timers.timing.election_timeout_max);
+            let (now, timeout) = (self.timers.now, self.timers.timing.election_timeout_max);
             // Keep removed members until the change is complete, so that they learn of its end.
-            leading.peers.retain(|peer| is_changing || !peer.is_gone(now, patience));
+            leading.peers.retain(|peer| is_changing || !peer.is_gone(now, timeout));
         }
         self.catch_up(effects);
         self.send_heartbeats(effects);
@@ -312,9 +320,9 @@ impl MultiPaxos {
         let slot = self.commit.next();
         let is_coming = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
         let State::Proposing(leading) = &mut self.state else { return false };
-        let is_under_way = self.log.ballot_at(slot) == Some(leading.ballot)
+        let is_in_flight = self.log.ballot_at(slot) == Some(leading.ballot)
             && leading.peers.iter().all(|peer| peer.commit < slot);
-        if is_coming || slot >= leading.next || is_under_way {
+        if is_coming || slot >= leading.next || is_in_flight {
             leading.complete_at = UnhashedTime(self.timers.now);
         }
         self.timers.is_long_ago(leading.complete_at.0)
@@ -342,10 +350,10 @@ impl MultiPaxos {
             leading.reads.begin_round(now, lease);
         }
         leading.reads.was_asked(leading.reads.newest());
-        let info = leading.info(self.commit, self.acceptor.sizes());
+        let info = leading.info(self.commit, self.acceptor.quorum_config());
         for peer in &mut leading.peers {
             // Do not announce slots whose proposals have not been sent yet. The peer would treat them as lost, and request them.
-            let commit = if peer.filling { info.commit.min(peer.next.prev()) } else { info.commit };
+            let commit = if peer.loading { info.commit.min(peer.next.prev()) } else { info.commit };
             peer.commit_sent = commit;
             let body = Body::Heartbeat(LeaderInfo { commit, ..info });
             effects.send(peer.id, After::Now, Message { ballot: leading.ballot, body });
@@ -355,12 +363,12 @@ impl MultiPaxos {
     /// Returns true if a phase 2 quorum responded within the minimum election timeout. Until the barrier, a phase 1 quorum is needed too.
     pub(super) fn has_quorum_contact(&self) -> bool {
         let State::Proposing(leading) = &self.state else { return false };
-        let is_near = |member| {
+        let is_active = |member| {
             let contact = leading.peer(member).map(|peer| peer.contact.0);
             member == self.node || contact.is_some_and(|contact| !self.timers.is_long_ago(contact))
         };
-        let near = |phase| move |membership: &Membership| self.quorums.holds(phase, membership, is_near);
-        self.configurations.in_use().all(near(Phase::Two))
-            && (leading.barrier().is_some() || self.configurations.in_use().all(near(Phase::One)))
+        let active = |phase| move |membership: &Membership| self.quorums.holds(phase, membership, is_active);
+        self.configurations.in_use().all(active(Phase::Two))
+            && (leading.barrier().is_some() || self.configurations.in_use().all(active(Phase::One)))
     }
 }

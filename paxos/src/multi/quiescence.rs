@@ -10,7 +10,8 @@ use super::{Body, Message, MultiPaxos, State};
 impl MultiPaxos {
     /// Returns true if this member may quiesce: a heartbeat would carry no new information, and only renew contact.
     pub(super) fn is_idle(&self) -> bool {
-        let is_settled = self.configurations.takes_effect_at().is_none() && !self.supplies.are_wanted();
+        let is_settled =
+            self.configurations.takes_effect_at().is_none() && !self.pending_sends.has_requests();
         match &self.state {
             State::Following(following) => {
                 is_settled && following.serving() && following.announced <= self.commit
@@ -28,10 +29,10 @@ impl MultiPaxos {
                     && leading.membership.is_none()
                     && leading.reads.is_empty()
                     && !self.change.is_under_way()
-                    && !self.handover.is_under_way()
+                    && !self.transfer.is_under_way()
                     && leading.peers.iter().all(needs_nothing)
             }
-            State::PreElection(_) => false,
+            State::PreVote(_) => false,
         }
     }
 
@@ -40,14 +41,16 @@ impl MultiPaxos {
         leading.barrier().and(leading.peer(member))?;
         Some(Message {
             ballot: leading.ballot,
-            body: Body::Heartbeat(leading.info(self.commit, self.acceptor.sizes())),
+            body: Body::Heartbeat(leading.info(self.commit, self.acceptor.quorum_config())),
         })
     }
 
-    pub(super) fn on_pulse(&mut self, member: NodeId, at: Time) {
+    pub(super) fn on_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.timers.now = self.timers.now.max(at);
         match &mut self.state {
-            State::Following(following) if following.heard && self.acceptor.promised().node == member => {
+            State::Following(following)
+                if following.leader_active && self.acceptor.promised().node == member =>
+            {
                 self.timers.hear_pulse(at, (self.node, member), self.configurations.in_force());
             }
             State::Proposing(leading) => {

@@ -42,15 +42,15 @@ impl MultiPaxos {
     /// a transfer has no lease for the rest of its ballot, because its [`TakeOver`](super::Body::TakeOver) may arrive at any time.
     fn has_lease(&mut self) -> bool {
         let (node, commit, quorums, now) = (self.node, self.commit, self.quorums, self.timers.now);
-        let mut handed_over = self.handover.began().is_some();
-        handed_over &= !mutated("paxos/lease-after-handing-over");
+        let mut has_transferred = self.transfer.began().is_some();
+        has_transferred &= !mutated("paxos/lease-after-handing-over");
         let Self { state: State::Proposing(leading), configurations, scratch, lease: Some(lease), .. } = self
         else {
             return false;
         };
         let members = configurations.at(commit.next());
         let is_settled = leading.barrier().is_some_and(|barrier| barrier <= commit);
-        if !is_settled || handed_over {
+        if !is_settled || has_transferred {
             return false;
         }
         let round_of = |member| leading.round_of(node, member);
@@ -77,9 +77,9 @@ impl MultiPaxos {
     /// nothing: it may belong to any member, even at a ballot that this member lost in the crash.
     pub(super) fn may_promise(&self, proposer: NodeId, after: Generation) -> bool {
         let promised = self.acceptor.promised();
-        let mut handed = after == promised;
-        handed |= mutated("paxos/any-hand-over-ends-a-lease");
-        let is_free = promised.node == proposer || (handed && after > Generation::ZERO);
+        let mut is_transferred = after == promised;
+        is_transferred |= mutated("paxos/any-hand-over-ends-a-lease");
+        let is_free = promised.node == proposer || (is_transferred && after > Generation::ZERO);
         !self.is_lease_granted() || self.timers.now >= self.timers.votes_from && is_free
     }
 
@@ -90,7 +90,7 @@ impl MultiPaxos {
     }
 
     /// Completes the reads for which a quorum has confirmed the leadership.
-    pub(super) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
         let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else { return };
         if leading.reads.is_empty() {

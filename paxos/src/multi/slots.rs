@@ -52,7 +52,7 @@ impl Slots {
 
     /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of at least `least` slots, or entirely
     /// outside all such ranges. The flag is true if the prefix lies inside.
-    pub(super) fn cut(&self, (first, last): (Index, Index), least: u64) -> (Index, bool) {
+    pub(super) fn cut(&self, first: Index, last: Index, least: u64) -> (Index, bool) {
         if self.ranges.last().is_none_or(|(_, end)| *end < first) {
             return (last, false);
         }
@@ -86,13 +86,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_parts_long_ranges_from_all_else() {
+    fn cut_separates_long_ranges_from_other_slots() {
         let mut slots = Slots::default();
         for (first, last) in [(3, 3), (6, 9), (12, 14)] {
             slots.insert(Index(first), Index(last));
         }
         let cut = |first, last, least| {
-            let (upto, within) = slots.cut((Index(first), Index(last)), least);
+            let (upto, within) = slots.cut(Index(first), Index(last), least);
             (upto.0, within)
         };
         assert_eq!(cut(1, 20, 1), (2, false));
@@ -101,11 +101,11 @@ mod tests {
         assert_eq!((cut(6, 8, 4), cut(10, 11, 1)), ((8, true), (11, false)), "never beyond the given slots");
         assert_eq!((cut(10, 20, 3), cut(10, 20, 4)), ((11, false), (20, false)));
         assert_eq!((cut(15, 20, 1), cut(6, 20, 5)), ((20, false), (20, false)));
-        assert_eq!(Slots::default().cut((Index(1), Index(2)), 1), (Index(2), false));
+        assert_eq!(Slots::default().cut(Index(1), Index(2), 1), (Index(2), false));
     }
 
     #[test]
-    fn ranges_join_where_they_meet_and_a_gap_stays_a_gap() {
+    fn insert_merges_adjacent_ranges_and_keeps_gaps() {
         let mut slots = Slots::default();
         slots.insert(Index(4), Index(5));
         slots.insert(Index(8), Index(9));

@@ -22,7 +22,7 @@ impl MultiPaxos {
         if may_follow && mark.generation > self.acceptor.promised() {
             self.promise(mark.generation, effects);
         }
-        self.acceptor.see(mark.generation);
+        self.acceptor.observe(mark.generation);
         let index = mark.index;
         self.log.compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);

@@ -10,7 +10,7 @@ use super::configurations::Configurations;
 use super::following::Following;
 use super::watermark::Watermark;
 use super::{Message, MultiPaxos, MultiPaxosConfig, State};
-use crate::chosen::{Learner, Supplies};
+use crate::chosen::{Learner, PendingSends};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{acceptor_of, chosen_in, refuse};
@@ -21,20 +21,20 @@ use crate::start::{acceptor_of, chosen_in, refuse};
 /// from other members, or decided by the next leader.
 pub(super) fn recover(
     setup: Setup<MultiPaxosConfig>,
-    outline: &LogSummary,
+    summary: &LogSummary,
 ) -> Result<MultiPaxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
     // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
-    let has_begun = outline.hard_state.is_some();
+    let has_begun = summary.hard_state.is_some();
     let checked = if has_begun { MultiPaxosConfig::default().window_entries_max } else { window };
     options.clone().window_entries_max(checked).check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
-    let acceptor = acceptor_of(node, outline, QuorumConfig { window, quorums })?;
-    let commit = chosen_in(outline);
-    let log = TrackedLog::recover(outline.clone(), commit);
+    let acceptor = acceptor_of(node, summary, QuorumConfig { window, quorums })?;
+    let commit = chosen_in(summary);
+    let log = TrackedLog::recover(summary.clone(), commit);
     let configurations =
         configurations_of(node, &log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     for membership in configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
@@ -47,7 +47,7 @@ pub(super) fn recover(
         limits: flow,
         window,
         lease: timing.lease(options.lease_drift_ppm_max),
-        patience: options.catch_up_timeout,
+        catch_up_timeout: options.catch_up_timeout,
         acceptor,
         mismatched: Mismatched::default(),
         commit,
@@ -57,8 +57,8 @@ pub(super) fn recover(
         watermark: Watermark::new(commit),
         state: State::Following(Following::default()),
         change: MembershipChange::default(),
-        handover: Handover::default(),
-        supplies: Supplies::default(),
+        transfer: Handover::default(),
+        pending_sends: PendingSends::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
         granted_until: now,
         scratch: Vec::with_capacity(initial_members.members().count()),
@@ -68,7 +68,7 @@ pub(super) fn recover(
     let mut has_leases = engine.lease.is_some();
     has_leases &= !mutated("paxos/lease-forgotten-in-a-crash");
     engine.timers.resume(has_leases, engine.is_only_voter());
-    engine.hasten_by_place();
+    engine.schedule_early_campaign();
     Ok(engine)
 }
 

@@ -9,7 +9,7 @@ use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, Tra
 
 use super::{Body, Message, MultiPaxos, State};
 
-const RECOVERING: &str = "this member was elected only a moment ago; ask again in a moment";
+const RECOVERING: &str = "the new leader is still recovering; retry the request";
 
 impl MultiPaxos {
     /// Handles a request for a leadership transfer, from an operator or from the node itself.
@@ -21,7 +21,7 @@ impl MultiPaxos {
     ) {
         let request = TransferRequest::new(proposal, to);
         let (target, now) = (self.admit_transfer(request), (self.timers.now, &self.timers.timing));
-        self.handover.on_request(request, self.acceptor.promised(), target, now, effects);
+        self.transfer.on_request(request, self.acceptor.promised(), target, now, effects);
     }
 
     fn admit_transfer(&self, request: TransferRequest) -> Result<NodeId, Refusal> {
@@ -33,50 +33,50 @@ impl MultiPaxos {
         let are_voters_changing =
             self.change.changes_voters(newest) || self.configurations.takes_effect_at().is_some();
         let is_open = self.change.is_under_way() || self.is_change_open();
-        self.handover.check_idle(are_voters_changing, is_open)?;
+        self.transfer.check_idle(are_voters_changing, is_open)?;
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 
     /// Returns the best transfer target: the voter with the highest match index among those that responded recently.
     pub(super) fn transfer_target(&self) -> Option<NodeId> {
         let State::Proposing(leading) = &self.state else { return None };
-        let near = leading.peers.iter().filter(|peer| !self.timers.is_long_ago(peer.contact.0));
-        let voters = near.filter(|peer| self.configurations.newest().is_voter(peer.id));
+        let active = leading.peers.iter().filter(|peer| !self.timers.is_long_ago(peer.contact.0));
+        let voters = active.filter(|peer| self.configurations.newest().is_voter(peer.id));
         voters.max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0)).map(|peer| peer.id)
     }
 
     /// Sends `TakeOver` once the target has caught up, or ends a failed transfer. Called at the end of a proposer's step.
     pub(super) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
-        let Self { handover, configurations, state: State::Proposing(leading), .. } = self else { return };
-        if handover.has_failed(self.timers.now, |target| configurations.newest().is_voter(target), effects) {
+        let Self { transfer, configurations, state: State::Proposing(leading), .. } = self else { return };
+        if transfer.has_failed(self.timers.now, |target| configurations.newest().is_voter(target), effects) {
             if !configurations.has_vote() {
                 self.step_down(effects);
             }
             return;
         }
         let holds_all = |target| leading.peer(target).is_some_and(|peer| peer.has_all(leading.next));
-        if let Some(target) = handover.ask(|target| leading.queue.is_empty() && holds_all(target)) {
+        if let Some(target) = transfer.ask(|target| leading.queue.is_empty() && holds_all(target)) {
             effects.send(target, After::Now, Message { ballot: leading.ballot, body: Body::TakeOver });
         }
     }
 
     /// Starts a ballot at the request of the current leader. A late request from an earlier ballot is ignored.
     pub(super) fn on_take_over(&mut self, from: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
-        let obeys = matches!(&self.state, State::Following(following) if following.heard);
+        let is_following = matches!(&self.state, State::Following(following) if following.leader_active);
         let is_theirs = ballot.node == from && ballot == self.acceptor.promised();
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        if obeys && is_theirs && self.configurations.has_vote() && !is_disk_hung {
+        if is_following && is_theirs && self.configurations.has_vote() && !is_disk_hung {
             self.begin_ballot(ballot, effects);
         }
     }
 
     /// Completes a pending transfer request once a serving leader is known.
-    pub(super) fn answer_transfer(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn complete_transfer(&mut self, effects: &mut Effects<Message>) {
         let leader = match &self.state {
             State::Following(following) if following.serving() => self.acceptor.promised().node,
             State::Proposing(leading) if leading.barrier().is_some() => self.node,
             _ => return,
         };
-        self.handover.on_leader(self.node, leader, effects);
+        self.transfer.on_leader(self.node, leader, effects);
     }
 }

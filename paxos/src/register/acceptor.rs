@@ -31,7 +31,7 @@ pub struct Cell {
 
 impl Cell {
     /// Merges another acceptor's cell by taking the higher promise and the newer accepted state. Returns true if this cell changed.
-    pub(super) fn take_over(&mut self, theirs: Self) -> bool {
+    pub(super) fn merge(&mut self, theirs: Self) -> bool {
         let ballot_of = |cell: &Self| cell.accepted.as_ref().map(|accepted| accepted.ballot);
         let before = (self.promised, ballot_of(self));
         if ballot_of(&theirs) > ballot_of(self) {
@@ -49,14 +49,14 @@ pub(super) struct Journal {
     /// The last removed index. The cells of all removed entries were rewritten later.
     compacted: Index,
     /// The compaction in progress, which rewrites all cells.
-    sweep: Option<Sweep>,
+    compaction: Option<Compaction>,
     /// Bytes written since the last compaction step.
     since_bytes: usize,
 }
 
 /// The progress of a journal compaction.
 #[derive(Clone, Hash, Debug)]
-struct Sweep {
+struct Compaction {
     /// The last journal index to remove once all cells are rewritten.
     upto: Index,
     /// The first key that has not been rewritten yet.
@@ -64,19 +64,19 @@ struct Sweep {
 }
 
 /// The constant generation of all journal entries. The journal has no ballots of its own.
-const WRITTEN: Generation = Generation::new(1, consensus_api::NodeId(0));
+const JOURNAL_GENERATION: Generation = Generation::new(1, consensus_api::NodeId(0));
 
 /// The journal is compacted once its length exceeds twice the number of cells by this number of entries.
 const JOURNAL_SLACK_ENTRIES: u64 = 4096;
 /// Bounds on the bytes rewritten per compaction step. Between the bounds, a step rewrites as much as clients wrote since the last step, so
 /// that no client waits long and the compaction still finishes.
-const SWEEP_BYTES_MIN: usize = 1 << 20;
-const SWEEP_BYTES_MAX: usize = 64 << 20;
+const COMPACTION_BYTES_MIN: usize = 1 << 20;
+const COMPACTION_BYTES_MAX: usize = 64 << 20;
 
 impl Journal {
     /// Restores the journal and the cells from the log entries.
     pub(super) fn read(
-        outline: &LogSummary,
+        summary: &LogSummary,
         entries: &[Entry],
     ) -> Result<(Self, BTreeMap<Bytes, Cell>), MessageError> {
         let mut cells = BTreeMap::new();
@@ -87,14 +87,14 @@ impl Journal {
                 cells.insert(key, cell);
             }
         }
-        let (next, compacted) = (outline.last().next(), outline.compacted);
-        Ok((Self { next, compacted, sweep: None, since_bytes: 0 }, cells))
+        let (next, compacted) = (summary.last().next(), summary.compacted);
+        Ok((Self { next, compacted, compaction: None, since_bytes: 0 }, cells))
     }
 
     /// Appends the current state of a cell.
     pub(super) fn write(&mut self, key: &Bytes, cell: &Cell, effects: &mut Effects<Message>) -> WriteSeq {
         let mut entry = encode(key, cell);
-        (entry.index, entry.generation) = (self.next, WRITTEN);
+        (entry.index, entry.generation) = (self.next, JOURNAL_GENERATION);
         self.next = self.next.next();
         self.since_bytes += entry.body.len();
         effects.write(Op::Put(entry))
@@ -109,26 +109,27 @@ impl Journal {
     ) {
         let last = self.next.prev();
         let is_long = last.since(self.compacted) > 2 * cells.len() as u64 + JOURNAL_SLACK_ENTRIES;
-        let begun = is_long.then_some(Sweep { upto: last, next: Bytes::new() });
-        let bytes_max = std::mem::take(&mut self.since_bytes).clamp(SWEEP_BYTES_MIN, SWEEP_BYTES_MAX);
-        let Some(Sweep { upto, next }) = self.sweep.take().or(begun) else { return };
+        let begun = is_long.then_some(Compaction { upto: last, next: Bytes::new() });
+        let bytes_max =
+            std::mem::take(&mut self.since_bytes).clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX);
+        let Some(Compaction { upto, next }) = self.compaction.take().or(begun) else { return };
         for (key, cell) in cells.range(next..) {
             if self.since_bytes >= bytes_max {
                 self.since_bytes = 0;
-                self.sweep = Some(Sweep { upto, next: key.clone() });
+                self.compaction = Some(Compaction { upto, next: key.clone() });
                 return;
             }
             self.write(key, cell, effects);
         }
         self.compacted = upto;
         self.mark(membership, effects);
-        effects.write(Op::Compact { upto, generation: WRITTEN });
+        effects.write(Op::Compact { upto, generation: JOURNAL_GENERATION });
     }
 
     /// Persists the membership, with its store ids, as a snapshot mark.
     pub(super) fn mark(&self, membership: &Membership, effects: &mut Effects<Message>) {
         let index = self.compacted;
-        let generation = if index == Index::ZERO { Generation::ZERO } else { WRITTEN };
+        let generation = if index == Index::ZERO { Generation::ZERO } else { JOURNAL_GENERATION };
         effects.write(Op::SnapshotMark(SnapshotMark { index, generation, membership: membership.clone() }));
     }
 }

@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Generation, MessageError, NodeId, StoreId, Time};
 
-use super::rejoin::Supplied;
+use super::rejoin::TransferProgress;
 use super::{Body, Message, Registers};
 
 /// The progress of this member's disk towards voting.
@@ -29,49 +29,50 @@ pub(super) struct Admission {
     /// Time of the next retry to the members that have not responded.
     pub(super) ask_at: Time,
     /// Time at which to warn about members that have not responded.
-    complain_at: Time,
+    warn_at: Time,
     /// The last rejected disk of each member, so that each disk causes only one warning.
     refused: BTreeMap<NodeId, StoreId>,
-    pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
     /// Bootstrap, step 1: no other member is known to vote yet. Holds the members that have responded, with their disks.
-    Meeting(BTreeMap<NodeId, StoreId>),
+    Discovering(BTreeMap<NodeId, StoreId>),
     /// Bootstrap, step 2: this member has recorded all other disks. Holds the members that have recorded this disk.
-    Met(BTreeSet<NodeId>),
+    Confirming(BTreeSet<NodeId>),
     /// This disk replaces a lost disk. Holds the progress of the state transfer from each other member.
-    Returning(BTreeMap<NodeId, Supplied>),
+    Rejoining(BTreeMap<NodeId, TransferProgress>),
     /// This disk can vote.
     Member,
     /// This disk could vote, until the other members recorded the given disk for this node.
     Replaced(StoreId),
 }
 
-const RETURNING: u8 = 1;
+const REJOINING: u8 = 1;
 const MEMBER: u8 = 2;
-const MET: u8 = 3;
+const CONFIRMING: u8 = 3;
 
 impl Admission {
     /// Restores the admission state from the hard state. A disk without an id is never recorded, and votes at once.
     pub(super) fn of(
         store: StoreId,
         hard_state: Option<&Bytes>,
-        (now, complain_at): (Time, Time),
+        now: Time,
+        warn_at: Time,
     ) -> Result<Self, MessageError> {
         let (stage, number) = match hard_state.cloned() {
             None if store == StoreId::default() => (Stage::Member, 0),
-            None => (Stage::Meeting(BTreeMap::new()), 0),
+            None => (Stage::Discovering(BTreeMap::new()), 0),
             Some(mut bytes) => match (bytes.try_get_u8()?, bytes.try_get_u64_le()?) {
-                (RETURNING, number) => (Stage::Returning(BTreeMap::new()), number),
-                (MET, number) => (Stage::Met(BTreeSet::new()), number),
+                (REJOINING, number) => (Stage::Rejoining(BTreeMap::new()), number),
+                (CONFIRMING, number) => (Stage::Confirming(BTreeSet::new()), number),
                 (MEMBER, number) => (Stage::Member, number),
                 _ => return Err(MessageError("the admission of this disk cannot be read")),
             },
         };
-        let (refused, notes) = (BTreeMap::new(), Vec::new());
-        Ok(Self { store, stage, number, ask_at: now, complain_at, refused, notes })
+        let (refused, warnings) = (BTreeMap::new(), Vec::new());
+        Ok(Self { store, stage, number, ask_at: now, warn_at, refused, warnings })
     }
 
     /// Returns true if this member responds to phase 1 and phase 2 requests.
@@ -81,7 +82,7 @@ impl Admission {
 
     /// Returns true if this member has recorded the disks of all other members.
     pub(super) const fn knows_others(&self) -> bool {
-        self.can_vote() || matches!(self.stage, Stage::Met(_))
+        self.can_vote() || matches!(self.stage, Stage::Confirming(_))
     }
 
     pub(super) const fn deadline(&self) -> Time {
@@ -93,8 +94,8 @@ impl Admission {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(match self.stage {
             // `Discovering` is never written: there is nothing to persist until the other members have responded.
-            Stage::Meeting(_) | Stage::Returning(_) => RETURNING,
-            Stage::Met(_) => MET,
+            Stage::Discovering(_) | Stage::Rejoining(_) => REJOINING,
+            Stage::Confirming(_) => CONFIRMING,
             Stage::Member | Stage::Replaced(_) => MEMBER,
         });
         out.put_u64_le(self.number);
@@ -106,36 +107,36 @@ impl Registers {
     /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
     pub fn non_voting_reason(&self) -> Option<String> {
         let (node, own) = (self.node, self.admission.store);
-        let missing = || self.unheard().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let missing = || self.missing_members().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         match &self.admission.stage {
             Stage::Member => None,
-            Stage::Meeting(_) | Stage::Met(_) => Some(format!(
-                "the registers are not bootstrapped yet: all keepers must have connected once, and node {} has not answered; start it",
+            Stage::Discovering(_) | Stage::Confirming(_) => Some(format!(
+                "the registers are not bootstrapped yet: all members must have connected once, and node {} has not answered; start it",
                 missing()
             )),
-            Stage::Returning(_) => Some(format!(
-                "the others know node {node} by another disk than this one (store {own}), which is new; it can vote once \
-                 every other keeper has supplied what it holds, and node {} has not; start it (if it has lost its disk, \
-                 too, neither can come back: copy the values to new registers)",
+            Stage::Rejoining(_) => Some(format!(
+                "node {node} has a new disk (store {own}); it can vote once every other member has transferred its registers, \
+                 and node {} has not; start it (if that node has lost its disk too, neither can rejoin: copy the values to a \
+                 new cluster)",
                 missing()
             )),
             Stage::Replaced(by) => Some(format!(
-                "the others know node {node} by another disk (store {by}) than this one (store {own}), so its messages are \
-                 refused; stop it if another process runs under its id; if none does, empty its folder and start it \
-                 again: the others supply it"
+                "the other members have recorded store {by} as the disk of node {node}, but it runs on store {own}, so its \
+                 messages are rejected; stop it if another process runs under its id; otherwise empty its directory and \
+                 restart it, and it restores its registers from the other members"
             )),
         }
     }
 
     /// Returns the other members whose response the current stage still needs.
-    fn unheard(&self) -> Vec<NodeId> {
-        let is_heard = |member: &NodeId| match &self.admission.stage {
-            Stage::Meeting(met) => met.contains_key(member),
-            Stage::Met(known_by) => known_by.contains(member),
-            Stage::Returning(supplies) => supplies.get(member).is_some_and(Supplied::is_done),
+    fn missing_members(&self) -> Vec<NodeId> {
+        let has_responded = |member: &NodeId| match &self.admission.stage {
+            Stage::Discovering(discovered) => discovered.contains_key(member),
+            Stage::Confirming(known_by) => known_by.contains(member),
+            Stage::Rejoining(transfers) => transfers.get(member).is_some_and(TransferProgress::is_done),
             Stage::Member | Stage::Replaced(_) => true,
         };
-        self.others().filter(|member| !is_heard(member)).collect()
+        self.others().filter(|member| !has_responded(member)).collect()
     }
 
     /// Returns true unless a disk other than `store` is recorded for member `from`. A rejected disk is sent the recorded store id.
@@ -147,31 +148,31 @@ impl Registers {
         let Some(known) = known else { return true };
         self.send_known(from, store, effects);
         if self.admission.refused.insert(from, store) != Some(store) {
-            self.admission.notes.push(format!(
-                "node {from} is known by another disk (store {known}) than the one it runs on (store {store}), so \
-                its messages are refused; stop it if another process runs under its id; if none does, empty its \
-                 folder and start it again: the others supply it"
+            self.admission.warnings.push(format!(
+                "store {known} is recorded as the disk of node {from}, but it runs on store {store}, so its messages are \
+                 rejected; stop it if another process runs under its id; otherwise empty its directory and restart it, and \
+                 it restores its registers from the other members"
             ));
         }
         false
     }
 
     /// Retries the members that have not responded, while this disk cannot vote.
-    pub(super) fn seek_admission(&mut self, effects: &mut Effects<Message>) {
-        if self.admission.deadline() > self.now || self.continue_if_all_answered(effects) {
+    pub(super) fn retry_admission(&mut self, effects: &mut Effects<Message>) {
+        if self.admission.deadline() > self.now || self.advance_stage(effects) {
             return;
         }
-        self.admission.ask_at = self.now + self.times.retry_after;
-        self.unheard().into_iter().for_each(|member| self.ask(member, effects));
-        if self.admission.complain_at <= self.now {
-            self.admission.complain_at = Time::MAX;
-            self.admission.notes.extend(self.non_voting_reason());
+        self.admission.ask_at = self.now + self.timeouts.retry_after;
+        self.missing_members().into_iter().for_each(|member| self.ask(member, effects));
+        if self.admission.warn_at <= self.now {
+            self.admission.warn_at = Time::MAX;
+            self.admission.warnings.extend(self.non_voting_reason());
         }
     }
 
     pub(super) fn ask(&self, member: NodeId, effects: &mut Effects<Message>) {
         let (key, body) = match &self.admission.stage {
-            Stage::Returning(supplies) => (Supplied::next(supplies.get(&member)), Body::Return),
+            Stage::Rejoining(transfers) => (TransferProgress::next(transfers.get(&member)), Body::Return),
             _ => (Bytes::new(), Body::Introduce),
         };
         // The rejoin stage must be durable first. Otherwise the others could record this disk, and it would bootstrap again after a crash.
@@ -196,35 +197,37 @@ impl Registers {
     }
 
     /// Advances to the next stage if all other members have responded. Returns true if this disk can vote now.
-    pub(super) fn continue_if_all_answered(&mut self, effects: &mut Effects<Message>) -> bool {
-        while !self.admission.can_vote() && self.unheard().is_empty() {
+    pub(super) fn advance_stage(&mut self, effects: &mut Effects<Message>) -> bool {
+        while !self.admission.can_vote() && self.missing_members().is_empty() {
             let next = match &self.admission.stage {
-                Stage::Meeting(_) => Stage::Met(BTreeSet::new()),
+                Stage::Discovering(_) => Stage::Confirming(BTreeSet::new()),
                 _ => Stage::Member,
             };
-            if !self.know_all() {
+            if !self.record_stores() {
                 return false;
             }
-            if matches!(self.admission.stage, Stage::Returning(_)) {
+            if matches!(self.admission.stage, Stage::Rejoining(_)) {
                 self.admission
-                    .notes
-                    .push(format!("node {} can vote again, with all that the others hold", self.node));
+                    .warnings
+                    .push(format!("node {} has restored its registers and can vote again", self.node));
             }
             (self.admission.stage, self.admission.ask_at) = (next, self.now);
             self.write_members(effects);
             if self.admission.can_vote() {
-                self.begin_anew(effects);
+                self.restart_attempts(effects);
             }
         }
         self.admission.can_vote()
     }
 
     /// Records this disk and the reported store ids of the other members. Returns `false` if the membership rejects a store id.
-    fn know_all(&mut self) -> bool {
+    fn record_stores(&mut self) -> bool {
         let stores: Vec<(NodeId, StoreId)> = match &self.admission.stage {
-            Stage::Meeting(met) => met.iter().map(|(node, store)| (*node, *store)).collect(),
-            Stage::Returning(supplies) => supplies.values().flat_map(Supplied::keepers).collect(),
-            Stage::Met(_) | Stage::Member | Stage::Replaced(_) => Vec::new(),
+            Stage::Discovering(discovered) => {
+                discovered.iter().map(|(node, store)| (*node, *store)).collect()
+            }
+            Stage::Rejoining(transfers) => transfers.values().flat_map(TransferProgress::keepers).collect(),
+            Stage::Confirming(_) | Stage::Member | Stage::Replaced(_) => Vec::new(),
         };
         let mut members = self.membership.clone();
         for (node, store) in stores.into_iter().chain([(self.node, self.admission.store)]) {

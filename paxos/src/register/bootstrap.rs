@@ -19,52 +19,53 @@ impl Registers {
         if self.admission.knows_others() {
             return self.send_known(from, store, effects);
         }
-        if let Stage::Meeting(met) = &mut self.admission.stage
-            && met.get(&from).is_some_and(|met| *met != store)
+        if let Stage::Discovering(discovered) = &mut self.admission.stage
+            && discovered.get(&from).is_some_and(|discovered| *discovered != store)
         {
-            met.remove(&from); // the member's new disk has to respond again
+            discovered.remove(&from); // the member's new disk has to respond again
         }
         self.send_new(from, store, effects);
     }
 
     /// Handles a response from a member that has recorded no other disk for this node.
-    pub(super) fn on_met(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
-        if let Stage::Meeting(met) = &mut self.admission.stage {
-            met.insert(from, store);
-            self.continue_if_all_answered(effects);
+    pub(super) fn on_discovered(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
+        if let Stage::Discovering(discovered) = &mut self.admission.stage {
+            discovered.insert(from, store);
+            self.advance_stage(effects);
         }
     }
 
     /// Handles a member's report that it has recorded disk `known` for this node, as of rejoin `number`.
     pub(super) fn on_known_by(
         &mut self,
-        (from, store): (NodeId, StoreId),
-        (known, number): (StoreId, u64),
+        from: NodeId,
+        store: StoreId,
+        known: StoreId,
+        number: u64,
         effects: &mut Effects<Message>,
     ) {
         let is_own = known == self.admission.store || known == StoreId::default();
         let (is_later, is_newer) = (number > self.admission.number, number >= self.admission.number);
         match &mut self.admission.stage {
-            Stage::Meeting(_) if is_own => self.on_met(from, store, effects),
-            Stage::Met(known_by) if is_own => {
+            Stage::Discovering(_) if is_own => self.on_discovered(from, store, effects),
+            Stage::Confirming(known_by) if is_own => {
                 known_by.insert(from);
-                self.continue_if_all_answered(effects);
+                self.advance_stage(effects);
             }
-            Stage::Meeting(_) | Stage::Met(_) => {
-                self.admission.notes.push(format!(
-                    "node {} has lost its disk (store {known}): this one is new, and every other keeper is asked for what \
-                     it holds",
+            Stage::Discovering(_) | Stage::Confirming(_) => {
+                self.admission.warnings.push(format!(
+                    "node {} has lost its disk (store {known}): it restores its registers from all other members",
                     self.node
                 ));
-                self.begin_return(number, effects);
+                self.begin_rejoin(number, effects);
             }
             // Another member rejoined, or another disk claims this node. Members that sent their state may have recorded that disk since.
-            Stage::Returning(_) if is_later || is_newer && !is_own => self.begin_return(number, effects),
+            Stage::Rejoining(_) if is_later || is_newer && !is_own => self.begin_rejoin(number, effects),
             Stage::Member if is_newer && !is_own => {
                 self.admission.stage = Stage::Replaced(known);
-                self.admission.notes.extend(self.non_voting_reason());
+                self.admission.warnings.extend(self.non_voting_reason());
             }
-            Stage::Returning(_) | Stage::Member | Stage::Replaced(_) => {}
+            Stage::Rejoining(_) | Stage::Member | Stage::Replaced(_) => {}
         }
     }
 }

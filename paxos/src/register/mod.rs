@@ -94,8 +94,8 @@ pub struct Registers {
     tasks: BTreeMap<Bytes, Task>,
     outcomes: Vec<(RequestId, RequestOutcome)>,
     /// The id of the last quorum read. Starts at a random value.
-    looks: u64,
-    times: Timeouts,
+    last_read_id: u64,
+    timeouts: Timeouts,
     now: Time,
     backoff: BallotBackoff,
     prng: Prng,
@@ -136,16 +136,16 @@ impl Registers {
     pub fn recover(
         (node, store): (NodeId, StoreId),
         mut membership: Membership,
-        (outline, entries): (&LogSummary, &[Entry]),
-        (times, now, seed): (Timeouts, Time, u64),
+        (summary, entries): (&LogSummary, &[Entry]),
+        (timeouts, now, seed): (Timeouts, Time, u64),
     ) -> Result<Self, MessageError> {
-        let (journal, cells) = Journal::read(outline, entries)?;
-        if let Some(mark) = &outline.snapshot {
+        let (journal, cells) = Journal::read(summary, entries)?;
+        if let Some(mark) = &summary.snapshot {
             membership = membership.with_member_info_of(&mark.membership);
         }
-        let admission = Admission::of(store, outline.hard_state.as_ref(), (now, now + times.deadline))?;
+        let admission = Admission::of(store, summary.hard_state.as_ref(), now, now + timeouts.deadline)?;
         let mut prng = Prng::of(seed, node);
-        let looks = prng.roll();
+        let last_read_id = prng.roll();
         Ok(Self {
             node,
             membership,
@@ -155,10 +155,10 @@ impl Registers {
             unsynced: BTreeMap::new(),
             tasks: BTreeMap::new(),
             outcomes: Vec::new(),
-            looks,
-            times,
+            last_read_id,
+            timeouts,
             now,
-            backoff: BallotBackoff::new(times.retry_after),
+            backoff: BallotBackoff::new(timeouts.retry_after),
             prng,
         })
     }
@@ -183,17 +183,17 @@ impl Registers {
             return;
         }
         let Message { key, ballot, body } = message;
-        let (from_disk, number, own) = ((from, store), ballot.round, self.admission.store);
+        let (number, own) = (ballot.round, self.admission.store);
         match body {
             Body::Introduce => self.on_introduce(from, store, effects),
-            Body::Return => self.on_return(from_disk, (number, key), effects),
+            Body::Return => self.on_rejoin(from, store, number, key, effects),
             // Ignore responses to another disk of this node.
-            Body::New { asked } if asked == own => self.on_met(from, store, effects),
+            Body::New { asked } if asked == own => self.on_discovered(from, store, effects),
             Body::KnownBy { asked, known } if asked == own => {
-                self.on_known_by(from_disk, (known, number), effects);
+                self.on_known_by(from, store, known, number, effects);
             }
             Body::Supply { asked, keepers, cells } if asked == own => {
-                self.on_supply(from, (number, key), keepers, cells, effects);
+                self.on_state_transfer(from, number, key, keepers, cells, effects);
             }
             Body::New { .. } | Body::KnownBy { .. } | Body::Supply { .. } => {}
             _ if !self.admission.can_vote() || !self.admits(from, store, effects) => {}
@@ -208,7 +208,7 @@ impl Registers {
                 let after = self.unsynced.get(&key).map_or(After::Now, |seq| After::Durable(*seq));
                 effects.send(from, after, Message { key, ballot, body: Body::Seen(accepted) });
             }
-            Body::Seen(accepted) => self.on_seen(from, &key, ballot, accepted, effects),
+            Body::Seen(accepted) => self.on_read_response(from, &key, ballot, accepted, effects),
         }
     }
 
@@ -226,7 +226,7 @@ impl Registers {
     /// Handles retransmissions and timeouts. Call it when [`deadline`](Self::deadline) is reached.
     pub fn tick(&mut self, now: Time, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
-        self.seek_admission(effects);
+        self.retry_admission(effects);
         let due = self.tasks.iter().filter(|(_, task)| task.deadline() <= self.now);
         let keys: Vec<Bytes> = due.map(|(key, _)| key.clone()).collect();
         for key in keys {
@@ -258,7 +258,7 @@ impl Registers {
 
     /// Returns the operator warnings raised since the last call.
     pub fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.admission.notes)
+        std::mem::take(&mut self.admission.warnings)
     }
 
     /// Returns this member's promised ballot and last accepted state for `key`.
@@ -318,7 +318,7 @@ impl Registers {
             let before = std::mem::replace(&mut cell.promised, ballot);
             let seq = self.journal.write(key, cell, effects);
             self.unsynced.insert(key.clone(), seq);
-            self.overtaken(key, before, ballot);
+            self.on_promise_raised(key, before, ballot);
         }
         Some(self.unsynced.get(key).map_or(After::Now, |seq| After::Durable(*seq)))
     }
@@ -340,7 +340,7 @@ impl Registers {
         let seq = self.journal.write(key, cell, effects);
         self.unsynced.insert(key.clone(), seq);
         if ballot > before {
-            self.overtaken(key, before, ballot);
+            self.on_promise_raised(key, before, ballot);
         }
         seq
     }

@@ -45,7 +45,7 @@ enum Stage {
     Idle,
     /// A quorum read without a ballot, which succeeds if a quorum reports the same accepted ballot. Holds the id of the read, the members
     /// that have responded, and the state that they reported.
-    Looking { question: u64, heard: Vec<NodeId>, seen: Option<Accepted> },
+    Reading { read_id: u64, responders: Vec<NodeId>, seen: Option<Accepted> },
     /// Phase 1. Holds the members that have promised, and the reported state with the highest ballot. This member's own promise counts once
     /// it is durable.
     Preparing { ballot: Generation, promised: Vec<NodeId>, highest: Option<Accepted> },
@@ -63,7 +63,7 @@ impl Task {
     const fn ballot(&self) -> Option<Generation> {
         match self.stage {
             Stage::Preparing { ballot, .. } | Stage::Accepting { ballot, .. } => Some(ballot),
-            Stage::Idle | Stage::Looking { .. } => None,
+            Stage::Idle | Stage::Reading { .. } => None,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Hash for Task {
         let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<BTreeSet<_>>();
         match &self.stage {
             Stage::Idle => 0.hash(state),
-            Stage::Looking { question, heard, seen } => (1, question, set(heard), seen).hash(state),
+            Stage::Reading { read_id, responders, seen } => (1, read_id, set(responders), seen).hash(state),
             Stage::Preparing { ballot, promised, highest } => (2, ballot, set(promised), highest).hash(state),
             Stage::Accepting { ballot, accepted, writing, answer } => {
                 (3, ballot, set(accepted), writing.is_some(), answer).hash(state);
@@ -90,7 +90,7 @@ impl Hash for Task {
 impl Registers {
     pub(super) fn enqueue(&mut self, key: &Bytes, asked: Request) {
         let Request { request: id, id: change_id, again, change } = asked;
-        let expires = self.now + self.times.deadline;
+        let expires = self.now + self.timeouts.deadline;
         let (requests, due) = (Vec::new(), self.now);
         let idle = Task { requests, stage: Stage::Idle, due, round_seen: 0, begun: None, lost: false };
         let task = self.tasks.entry(key.clone()).or_insert(idle);
@@ -112,14 +112,14 @@ impl Registers {
             return;
         }
         if request.change == Change::Read && !task.lost {
-            self.look(key, effects);
+            self.begin_quorum_read(key, effects);
         } else {
             self.prepare(key, effects);
         }
     }
 
     /// Abandons the attempts in progress for all keys, and starts new attempts.
-    pub(super) fn begin_anew(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn restart_attempts(&mut self, effects: &mut Effects<Message>) {
         let keys: Vec<Bytes> = self.tasks.keys().cloned().collect();
         for key in keys {
             if let Some(task) = self.tasks.get_mut(&key) {
@@ -131,22 +131,22 @@ impl Registers {
 
     /// Starts a quorum read. If a quorum reports the same ballot, that state is chosen. It is also the newest chosen state, because a
     /// member of the quorum would have accepted any newer chosen state.
-    fn look(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        self.looks = self.looks.wrapping_add(1);
-        let question = self.looks;
+    fn begin_quorum_read(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
+        self.last_read_id = self.last_read_id.wrapping_add(1);
+        let read_id = self.last_read_id;
         let unsynced = self.unsynced.contains_key(key);
         let seen = self.cells.get(key).and_then(|cell| cell.accepted.clone());
         let Some(task) = self.tasks.get_mut(key) else { return };
-        task.due = self.now + self.times.retry_after;
+        task.due = self.now + self.timeouts.retry_after;
         if unsynced {
             return self.prepare(key, effects);
         }
-        task.stage = Stage::Looking { question, heard: vec![self.node], seen };
-        self.send_to_others(key, Generation::new(question, self.node), &Body::Look, After::Now, effects);
-        self.count_looks(key, effects);
+        task.stage = Stage::Reading { read_id, responders: vec![self.node], seen };
+        self.send_to_others(key, Generation::new(read_id, self.node), &Body::Look, After::Now, effects);
+        self.count_read_responses(key, effects);
     }
 
-    pub(super) fn on_seen(
+    pub(super) fn on_read_response(
         &mut self,
         from: NodeId,
         key: &Bytes,
@@ -155,23 +155,23 @@ impl Registers {
         effects: &mut Effects<Message>,
     ) {
         let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Looking { question, heard, seen } = &mut task.stage else { return };
-        if number.round != *question || heard.contains(&from) {
+        let Stage::Reading { read_id, responders, seen } = &mut task.stage else { return };
+        if number.round != *read_id || responders.contains(&from) {
             return;
         }
-        heard.push(from);
+        responders.push(from);
         let ballot = |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
         if ballot(seen) == ballot(&accepted) {
-            self.count_looks(key, effects);
+            self.count_read_responses(key, effects);
         } else {
             self.prepare(key, effects); // finish the unfinished write first
         }
     }
 
-    fn count_looks(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
+    fn count_read_responses(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Looking { heard, seen, .. } = &task.stage else { return };
-        let mut is_known = self.membership.quorum_holds(|voter| heard.contains(&voter));
+        let Stage::Reading { responders, seen, .. } = &task.stage else { return };
+        let mut is_known = self.membership.quorum_holds(|voter| responders.contains(&voter));
         is_known |= mutated("paxos/register-read-from-one");
         if is_known {
             let state = seen.clone().map(|seen| seen.state).unwrap_or_default();
@@ -185,7 +185,7 @@ impl Registers {
     fn prepare(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let promised = self.cells.get(key).map_or(0, |cell| cell.promised.round);
         let Some(task) = self.tasks.get_mut(key) else { return };
-        task.due = self.now + self.times.retry_after;
+        task.due = self.now + self.timeouts.retry_after;
         task.stage = Stage::Idle;
         let Some(round) = task.round_seen.max(promised).checked_add(1) else { return };
         let ballot = Generation::new(round, self.node);
@@ -224,7 +224,7 @@ impl Registers {
     /// member had accepted.
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let own = !self.unsynced.contains_key(key);
-        let (node, retry_at) = (self.node, self.now + self.times.retry_after);
+        let (node, retry_at) = (self.node, self.now + self.timeouts.retry_after);
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Stage::Preparing { ballot, promised, highest } = &task.stage else { return };
         let holds = |voter| if voter == node { own } else { promised.contains(&voter) };
@@ -233,7 +233,7 @@ impl Registers {
         };
         let state = highest.clone().map(|highest| highest.state).unwrap_or_default();
         let ballot = *ballot;
-        let applied = state.apply(&request.change, (request.change_id, request.again), node);
+        let applied = state.apply(&request.change, request.change_id, request.again, node);
         let Ok((state, answer)) = applied else {
             return self.end_first(key, RequestOutcome::Forgotten, effects);
         };
@@ -303,7 +303,7 @@ impl Registers {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.due, task.lost) = (Stage::Idle, self.now, false);
         if let Some(begun) = task.begun.take() {
-            self.backoff.learn(self.now.since(begun));
+            self.backoff.record_latency(self.now.since(begun));
         }
         if !task.requests.is_empty() {
             let request = task.requests.remove(0);
@@ -323,7 +323,7 @@ impl Registers {
 
     /// Handles a raised promise. This member's own attempt at a lower ballot ends. If this member is backing off and yet another member
     /// has started a ballot, the backoff restarts.
-    pub(super) fn overtaken(&mut self, key: &Bytes, before: Generation, ballot: Generation) {
+    pub(super) fn on_promise_raised(&mut self, key: &Bytes, before: Generation, ballot: Generation) {
         let Some(task) = self.tasks.get(key) else { return };
         let waits = matches!(task.stage, Stage::Idle) && task.lost;
         let passed_over = waits && ![before.node, self.node].contains(&ballot.node);
@@ -336,8 +336,8 @@ impl Registers {
     fn back_off_for(&mut self, member: NodeId, key: &Bytes) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         (task.stage, task.lost) = (Stage::Idle, true);
-        self.backoff.learn(task.begun.take().map_or(Duration::ZERO, |begun| self.now.since(begun)));
-        task.due = self.now + self.backoff.wait(&self.membership, [member, self.node], &mut self.prng);
+        self.backoff.record_latency(task.begun.take().map_or(Duration::ZERO, |begun| self.now.since(begun)));
+        task.due = self.now + self.backoff.wait(&self.membership, member, self.node, &mut self.prng);
     }
 
     /// Finishes the requests that have timed out.
@@ -360,11 +360,11 @@ impl Registers {
     /// Retransmits the messages of the attempt in progress, or starts the next attempt.
     pub(super) fn on_due(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let waits = self.unsynced.contains_key(key);
-        let retry_at = self.now + self.times.retry_after;
+        let retry_at = self.now + self.timeouts.retry_after;
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.due <= self.now) else { return };
         let (ballot, body) = match &task.stage {
             Stage::Idle => return self.proceed(key, effects),
-            Stage::Looking { .. } => return self.look(key, effects),
+            Stage::Reading { .. } => return self.begin_quorum_read(key, effects),
             Stage::Preparing { ballot, .. } => (*ballot, Body::Prepare),
             Stage::Accepting { ballot, .. } => {
                 let held = self.cells.get(key).and_then(|cell| cell.accepted.as_ref());

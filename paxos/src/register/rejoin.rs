@@ -30,7 +30,7 @@ use super::{Body, Message, Registers};
 
 /// The progress of the state transfer from one other member.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Supplied {
+pub(super) struct TransferProgress {
     /// The store ids that the sender has recorded for the members, including its own.
     keepers: Vec<(NodeId, StoreId)>,
     /// The first key that has not arrived yet.
@@ -38,14 +38,14 @@ pub(super) struct Supplied {
     done: bool,
 }
 
-impl Supplied {
+impl TransferProgress {
     pub(super) const fn is_done(&self) -> bool {
         self.done
     }
 
     /// Returns the first key to request.
-    pub(super) fn next(supplied: Option<&Self>) -> Bytes {
-        supplied.map(|supplied| supplied.next.clone()).unwrap_or_default()
+    pub(super) fn next(progress: Option<&Self>) -> Bytes {
+        progress.map(|progress| progress.next.clone()).unwrap_or_default()
     }
 
     pub(super) fn keepers(&self) -> impl Iterator<Item = (NodeId, StoreId)> + '_ {
@@ -53,24 +53,26 @@ impl Supplied {
     }
 }
 
-/// Size in bytes at which a state transfer message takes no more cells.
-const SUPPLY_BYTES_MAX: usize = 256 << 10;
+/// Size in bytes after which no further cell is added to a state transfer message.
+const TRANSFER_BYTES_MAX: usize = 256 << 10;
 
 impl Registers {
     /// Starts a rejoin with a sequence number above `newest`, the newest rejoin that the other members know of.
-    pub(super) fn begin_return(&mut self, newest: u64, effects: &mut Effects<Message>) {
-        self.admission.stage = Stage::Returning(BTreeMap::new());
+    pub(super) fn begin_rejoin(&mut self, newest: u64, effects: &mut Effects<Message>) {
+        self.admission.stage = Stage::Rejoining(BTreeMap::new());
         self.admission.number = newest.saturating_add(1);
         self.write_stage(effects);
         self.admission.ask_at = self.now;
-        self.seek_admission(effects);
+        self.retry_admission(effects);
     }
 
     /// Handles a new disk's request to replace a lost disk, and sends this member's registers from `key` on.
-    pub(super) fn on_return(
+    pub(super) fn on_rejoin(
         &mut self,
-        (from, store): (NodeId, StoreId),
-        (number, key): (u64, Bytes),
+        from: NodeId,
+        store: StoreId,
+        number: u64,
+        key: Bytes,
         effects: &mut Effects<Message>,
     ) {
         if !self.admission.knows_others() {
@@ -82,31 +84,32 @@ impl Registers {
             (self.membership, self.admission.number) = (members, number);
             self.write_members(effects);
             if known != Some(store) {
-                self.record_return((from, store), known, effects);
+                self.on_disk_replaced(from, store, known, effects);
             }
         } else if known != Some(store) {
             return self.send_known(from, store, effects);
         }
-        let others = self.membership.voters().iter().filter(|keeper| **keeper != from);
-        let keepers = others.filter_map(|keeper| Some((*keeper, self.membership.store(*keeper)?))).collect();
+        let others = self.membership.voters().iter().filter(|member| **member != from);
+        let keepers = others.filter_map(|member| Some((*member, self.membership.store(*member)?))).collect();
         let (ballot, cells) = (Generation::new(number, from), self.cells_from(&key));
         let body = Body::Supply { asked: store, keepers, cells };
         effects.send(from, After::Durable(effects.newest_write()), Message { key, ballot, body });
     }
 
     /// Restarts all attempts and raises a warning, after a new disk was recorded for a member.
-    fn record_return(
+    fn on_disk_replaced(
         &mut self,
-        (keeper, store): (NodeId, StoreId),
+        member: NodeId,
+        store: StoreId,
         lost: Option<StoreId>,
         effects: &mut Effects<Message>,
     ) {
         if !mutated("paxos/register-attempts-outlive-a-return") {
-            self.begin_anew(effects);
+            self.restart_attempts(effects);
         }
         let lost = lost.unwrap_or_default();
-        self.admission.notes.push(format!(
-            "node {keeper} has lost its disk (store {lost}), and returns with a new one (store {store})"
+        self.admission.warnings.push(format!(
+            "node {member} has lost its disk (store {lost}), and rejoins with a new disk (store {store})"
         ));
     }
 
@@ -114,47 +117,48 @@ impl Registers {
     fn cells_from(&self, key: &Bytes) -> Vec<(Bytes, Cell)> {
         let mut bytes = 0;
         let fits = |(key, cell): &(&Bytes, &Cell)| {
-            let is_room = bytes < SUPPLY_BYTES_MAX;
+            let has_space = bytes < TRANSFER_BYTES_MAX;
             bytes += cell_bytes(key, cell);
-            is_room
+            has_space
         };
         let cells = self.cells.range(key.clone()..).take_while(fits);
         cells.map(|(key, cell)| (key.clone(), cell.clone())).collect()
     }
 
     /// Merges one state transfer message, which starts at `key`. Empty `cells` end the transfer from that member.
-    pub(super) fn on_supply(
+    pub(super) fn on_state_transfer(
         &mut self,
         from: NodeId,
-        (number, key): (u64, Bytes),
+        number: u64,
+        key: Bytes,
         keepers: Vec<(NodeId, StoreId)>,
         cells: Vec<(Bytes, Cell)>,
         effects: &mut Effects<Message>,
     ) {
-        let Stage::Returning(supplies) = &mut self.admission.stage else { return };
+        let Stage::Rejoining(transfers) = &mut self.admission.stage else { return };
         if number != self.admission.number {
             return;
         }
         let differs = |(node, store)| keepers.iter().any(|known| known.0 == node && known.1 != store);
-        let before = supplies.len();
-        supplies.retain(|_, supplied| !supplied.keepers().any(differs));
-        if supplies.len() < before {
-            supplies.remove(&from); // one of the senders was replaced, so both are asked again
+        let before = transfers.len();
+        transfers.retain(|_, progress| !progress.keepers().any(differs));
+        if transfers.len() < before {
+            transfers.remove(&from); // one of the senders was replaced, so both are asked again
             return;
         }
-        let supplied = supplies.entry(from).or_default();
-        if supplied.done || supplied.next != key {
+        let progress = transfers.entry(from).or_default();
+        if progress.done || progress.next != key {
             return;
         }
-        supplied.keepers = keepers;
+        progress.keepers = keepers;
         match cells.last() {
-            Some((last, _)) => supplied.next = [last, &[0][..]].concat().into(),
-            None => supplied.done = true,
+            Some((last, _)) => progress.next = [last, &[0][..]].concat().into(),
+            None => progress.done = true,
         }
-        let is_done = supplied.done;
+        let is_done = progress.done;
         for (key, theirs) in cells {
             let cell = self.cells.entry(key.clone()).or_default();
-            if cell.take_over(theirs) {
+            if cell.merge(theirs) {
                 let seq = self.journal.write(&key, cell, effects);
                 self.unsynced.insert(key, seq);
             }
@@ -162,6 +166,6 @@ impl Registers {
         if !is_done {
             self.ask(from, effects);
         }
-        self.continue_if_all_answered(effects);
+        self.advance_stage(effects);
     }
 }

@@ -58,7 +58,7 @@ pub enum Change {
 
 impl Change {
     /// Returns the version that this change produces if it succeeds, or `None` if the change does not determine the version.
-    const fn makes(&self) -> Option<u64> {
+    const fn target_version(&self) -> Option<u64> {
         match self {
             Self::Init(_) => Some(1),
             Self::CompareAndSet { version, .. } => version.checked_add(1),
@@ -84,14 +84,15 @@ impl State {
     pub(super) fn apply(
         mut self,
         change: &Change,
-        (id, again): (ChangeId, bool),
+        id: ChangeId,
+        again: bool,
         by: NodeId,
     ) -> Result<(Self, Answer), Forgotten> {
         if let Some(known) = self.recent.iter().find(|known| known.id == id) {
             let answer = Answer { changed: true, version: known.version, value: self.value.clone() };
             return Ok((self, answer));
         }
-        if again && change.makes().is_some_and(|version| self.has_forgotten(version)) {
+        if again && change.target_version().is_some_and(|version| self.has_forgotten(version)) {
             return Err(Forgotten);
         }
         let value = match change {
@@ -147,7 +148,7 @@ impl Wire for State {
         let (version, value) = (u64::take(from)?, Wire::take(from)?);
         let count = usize::from(from.try_get_u16_le()?);
         if count > RECENT_CHANGES_MAX + Membership::MEMBERS_MAX {
-            return Err(MessageError("it remembers too many changes"));
+            return Err(MessageError("the register state lists too many recent changes"));
         }
         let recent = (0..count).map(|_| Recent::take(from)).collect::<Result<_, _>>()?;
         Ok(Self { version, value, recent })

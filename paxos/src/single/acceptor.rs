@@ -24,7 +24,7 @@ impl Paxos {
         if slot <= self.commit {
             return self.send_status(from, effects);
         }
-        if !self.acceptor.obeys(ballot) {
+        if !self.acceptor.allows(ballot) {
             return self.nack(from, ballot, effects);
         }
         self.promise(ballot, effects);
@@ -50,7 +50,7 @@ impl Paxos {
         if slot <= self.commit {
             return self.send_status(from, effects);
         }
-        if !self.acceptor.obeys(ballot) {
+        if !self.acceptor.allows(ballot) {
             return self.nack(from, ballot, effects);
         }
         self.promise(ballot, effects);
@@ -64,7 +64,7 @@ impl Paxos {
     /// Writes a value into its slot, and records its proposal id.
     pub(super) fn accept(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         if entry.index > self.commit {
-            self.names.insert(entry.index, entry.proposal);
+            self.proposal_ids.insert(entry.index, entry.proposal);
         }
         self.log.put(self.timers.now, entry, effects);
     }
@@ -74,11 +74,11 @@ impl Paxos {
         if ballot <= self.acceptor.promised() {
             return;
         }
-        if self.attempt.take().is_some() || (self.wanted.is_some() && ballot.node != self.node) {
+        if self.attempt.take().is_some() || (self.own_proposal.is_some() && ballot.node != self.node) {
             self.back_off_for(ballot.node);
         }
         self.held = None;
-        self.acceptor.promise(ballot, (self.timers.now, &mut self.log), effects);
+        self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
     }
 
     fn nack(&self, to: NodeId, ballot: Generation, effects: &mut Effects<Message>) {

@@ -19,56 +19,57 @@ impl Paxos {
 
 /// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &Paxos) -> u64 {
-    let mut laws = Invariants::default();
+    let mut invariants = Invariants::default();
     let (log, promised) = (&paxos.log, paxos.acceptor.promised());
-    paxos.chosen_state().check(&mut laws);
-    for slot in paxos.names.keys() {
-        laws.hold(
+    paxos.chosen_state().check(&mut invariants);
+    for slot in paxos.proposal_ids.keys() {
+        invariants.hold(
             *slot > paxos.commit,
             "proposal ids are kept only for slots that are not known to be chosen",
         );
-        laws.hold(log.ballot_at(*slot).is_some(), "only accepted values have a proposal id");
+        invariants.hold(log.ballot_at(*slot).is_some(), "only accepted values have a proposal id");
     }
-    check_quorums(paxos.quorums, &paxos.membership, &mut laws);
+    check_quorums(paxos.quorums, &paxos.membership, &mut invariants);
     if let Some(held) = &paxos.held {
-        laws.hold(held.ballot.node == paxos.node, "a member holds ballots of its own");
-        laws.hold(held.ballot == promised, "a ballot is held until a higher one is promised");
+        invariants.hold(held.ballot.node == paxos.node, "a member holds ballots of its own");
+        invariants.hold(held.ballot == promised, "a ballot is held until a higher one is promised");
     }
     if let Some(attempt) = &paxos.attempt {
-        check_attempt(paxos, attempt, &mut laws);
+        check_attempt(paxos, attempt, &mut invariants);
     }
-    laws.0
+    invariants.0
 }
 
-fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Invariants) {
+fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) {
     let Attempt { ballot, slot, stage } = attempt;
-    laws.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
-    laws.hold(
+    invariants.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
+    invariants.hold(
         *ballot == paxos.acceptor.promised(),
         "a proposer has promised its own ballot, and no higher one",
     );
-    laws.hold(*slot == paxos.commit.next(), "a proposal is for the first open slot");
+    invariants.hold(*slot == paxos.commit.next(), "a proposal is for the first open slot");
     let held = paxos.held.is_some_and(|held| held.ballot == *ballot && held.free_from > *slot);
     let accepted = paxos.log.ballot_at(*slot);
     match stage {
         Stage::Preparing(promises) => {
-            laws.hold(accepted < Some(*ballot), "in phase 1 nothing is proposed yet");
+            invariants.hold(accepted < Some(*ballot), "in phase 1 nothing is proposed yet");
             for promise in promises {
-                laws.hold(promise.voter != paxos.node, "a proposer counts its own promise from its own disk");
-                laws.hold(promise.accepted < *ballot, "what was accepted before is of a lower ballot");
+                invariants
+                    .hold(promise.voter != paxos.node, "a proposer counts its own promise from its own disk");
+                invariants.hold(promise.accepted < *ballot, "what was accepted before is of a lower ballot");
             }
         }
         Stage::Fetching(fetching) => {
-            laws.hold(held, "phase 1 is over once a quorum has promised");
-            laws.hold(fetching.accepted < *ballot, "an adopted value is of a lower ballot");
-            laws.hold(accepted < Some(*ballot), "nothing is proposed before its value is there");
+            invariants.hold(held, "phase 1 is over once a quorum has promised");
+            invariants.hold(fetching.accepted < *ballot, "an adopted value is of a lower ballot");
+            invariants.hold(accepted < Some(*ballot), "nothing is proposed before its value is there");
         }
         Stage::Accepting(accepting) => {
-            laws.hold(accepted == Some(*ballot), "a proposer accepts what it proposes");
-            let named = paxos.names.get(slot) == Some(&accepting.proposal);
-            laws.hold(named, "the value proposed is the value accepted");
+            invariants.hold(accepted == Some(*ballot), "a proposer accepts what it proposes");
+            let named = paxos.proposal_ids.get(slot) == Some(&accepting.proposal);
+            invariants.hold(named, "the value proposed is the value accepted");
             let own = accepting.acks.contains(&paxos.node);
-            laws.hold(
+            invariants.hold(
                 !(own && accepting.writing.is_some()),
                 "a proposer's own acceptance counts once it is durable",
             );
@@ -78,11 +79,11 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, laws: &mut Invariants) {
 
 /// Panics if a single step must not lead from `before` to `after`.
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
-    let mut laws = Invariants::default();
-    before.chosen_state().check_step(&after.chosen_state(), &mut laws);
-    let (wanted, still) = (before.wanted.as_ref(), after.wanted.as_ref());
-    laws.hold(
-        wanted.is_none() || wanted == still || before.commit < after.commit,
+    let mut invariants = Invariants::default();
+    before.chosen_state().check_step(&after.chosen_state(), &mut invariants);
+    let (own_proposal, still) = (before.own_proposal.as_ref(), after.own_proposal.as_ref());
+    invariants.hold(
+        own_proposal.is_none() || own_proposal == still || before.commit < after.commit,
         "a member keeps its proposal until a value was chosen",
     );
     if let (Some(old), Some(new)) = (&before.attempt, &after.attempt)
@@ -90,40 +91,40 @@ pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
         && let Stage::Accepting(proposed) = &old.stage
     {
         let same = matches!(&new.stage, Stage::Accepting(now) if now.proposal == proposed.proposal);
-        laws.hold(same, "a ballot proposes one value in a slot");
+        invariants.hold(same, "a ballot proposes one value in a slot");
     }
-    laws.0
+    invariants.0
 }
 
 /// Panics if these members of one cluster must not be in these states at the same time.
 pub(super) fn check_cluster(members: &[&Paxos]) -> u64 {
-    let mut laws = Invariants::default();
+    let mut invariants = Invariants::default();
     for (at, one) in members.iter().enumerate() {
         for other in &members[at + 1..] {
-            laws.hold(one.node != other.node, "every member has an id of its own");
+            invariants.hold(one.node != other.node, "every member has an id of its own");
         }
         for member in members.iter().filter(|member| member.node != one.node) {
             if let Some(attempt) = &one.attempt {
-                check_answers(attempt, member, &mut laws);
+                check_responses(attempt, member, &mut invariants);
             }
         }
     }
-    check_order(members, &mut laws);
-    laws.0
+    check_order(members, &mut invariants);
+    invariants.0
 }
 
-fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Invariants) {
+fn check_responses(attempt: &Attempt, member: &Paxos, invariants: &mut Invariants) {
     match &attempt.stage {
         Stage::Preparing(promises) => {
             let counted = promises.iter().any(|promise| promise.voter == member.node);
-            laws.hold(
+            invariants.hold(
                 !counted || member.acceptor.promised() >= attempt.ballot,
                 "a member that promised a ballot accepts none below it",
             );
         }
         Stage::Accepting(accepting) if accepting.acks.contains(&member.node) => {
             let held = member.log.ballot_at(attempt.slot) >= Some(attempt.ballot);
-            laws.hold(
+            invariants.hold(
                 held || member.log.compacted() >= attempt.slot,
                 "what was acknowledged is held, at that ballot or a higher one",
             );
@@ -131,11 +132,12 @@ fn check_answers(attempt: &Attempt, member: &Paxos, laws: &mut Invariants) {
         Stage::Fetching(_) | Stage::Accepting(_) => {}
     }
     let theirs = member.log.of_ballot(attempt.slot.next(), attempt.ballot);
-    laws.hold(theirs.is_none(), "no member holds a value of a ballot that its proposer did not propose");
+    invariants
+        .hold(theirs.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
 /// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a slot before all lower slots are chosen.
-fn check_order(members: &[&Paxos], laws: &mut Invariants) {
+fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
     let last = members.iter().map(|member| member.log.last()).max().unwrap_or_default();
     let Some(touched) = members.iter().find(|member| member.log.last() == last) else { return };
     let complete = touched.membership.voters().iter().all(|id| members.iter().any(|it| it.node == *id));
@@ -147,7 +149,7 @@ fn check_order(members: &[&Paxos], laws: &mut Invariants) {
         let found = members.iter().find(|member| member.node == id);
         found.is_some_and(|member| member.commit >= below || member.log.ballot_at(below).is_some())
     };
-    laws.hold(
+    invariants.hold(
         touched.quorums.holds(Phase::Two, &touched.membership, holds),
         "no value is accepted above a slot that is not chosen",
     );

@@ -26,14 +26,14 @@ impl Paxos {
         {
             self.commit_upto(self.commit.next(), effects);
         }
-        self.hear_commit(from, won.last, effects);
+        self.on_peer_commit(from, won.last, effects);
     }
 
     /// Handles the commit index that another member has reported. A member with a pending proposal, attempt or read requests missing entries
     /// at once. Any other member waits for the entries in flight.
-    pub(super) fn hear_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
-        self.learner.hear(from, commit);
-        let waits = self.wanted.is_some() || self.attempt.is_some() || !self.reads.is_empty();
+    pub(super) fn on_peer_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
+        self.learner.observe_commit(from, commit);
+        let waits = self.own_proposal.is_some() || self.attempt.is_some() || !self.reads.is_empty();
         if waits && !self.learner.asked {
             let source = self.learner.ask(self.commit);
             self.ask(source, effects);
@@ -66,30 +66,31 @@ impl Paxos {
             if entry.index != self.commit.next() {
                 continue;
             }
-            self.names.insert(entry.index, entry.proposal);
+            self.proposal_ids.insert(entry.index, entry.proposal);
             if self.log.ballot_at(entry.index).is_none_or(|held| held < ballot) {
                 self.promise(ballot, effects); // storing a value promises its ballot
                 self.accept(entry.clone(), effects);
             }
             self.commit_upto(entry.index, effects);
         }
-        let source = self.learner.learnt((from, commit), (before, self.commit));
+        let source = self.learner.on_entries(from, commit, before, self.commit);
         self.ask(source, effects);
     }
 
     /// Advances the commit index. All slots up to `index` must be chosen, and be in the log or in a snapshot. This member's own proposal
-    /// completes if it is among those slots. It moves to a later slot only now, because another proposer may have adopted it.
+    /// completes if it is among those slots. Otherwise the proposal moves to a later slot. It must not move before its slot is decided,
+    /// because another proposer may have adopted it.
     pub(super) fn commit_upto(&mut self, index: Index, effects: &mut Effects<Message>) {
         if index <= self.commit {
             return;
         }
-        let open = self.names.split_off(&index.next());
-        let chosen = std::mem::replace(&mut self.names, open);
-        let is_own = |wanted: &Entry| chosen.values().any(|name| *name == wanted.proposal);
-        let mut is_done = self.wanted.as_ref().is_some_and(is_own);
+        let open = self.proposal_ids.split_off(&index.next());
+        let chosen = std::mem::replace(&mut self.proposal_ids, open);
+        let is_own = |own_proposal: &Entry| chosen.values().any(|id| *id == own_proposal.proposal);
+        let mut is_done = self.own_proposal.as_ref().is_some_and(is_own);
         is_done &= !mutated("paxos/single-chosen-by-a-rival-unseen") || self.attempt.is_some();
         if is_done {
-            self.wanted = None;
+            self.own_proposal = None;
         }
         self.commit = index;
         effects.commit(index);

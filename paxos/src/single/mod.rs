@@ -29,11 +29,11 @@ pub use messages::{Body, Message, PollRound, Won};
 #[allow(deprecated, reason = "re-exports a deprecated name")]
 pub use crate::compat::SingleOptions as Options;
 
-use self::proposer::{Attempt, Held, Promised};
+use self::proposer::{Attempt, HeldBallot, Promised};
 use self::reads::Reads;
 use self::timers::Timers;
 use crate::acceptor::Acceptor;
-use crate::chosen::{Learner, Supplies};
+use crate::chosen::{Learner, PendingSends};
 use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::{Mismatched, QuorumConfig};
@@ -54,18 +54,18 @@ pub struct Paxos {
     commit: Index,
     applied: Index,
     /// The proposal ids of the values that this incarnation has accepted above the commit index.
-    names: BTreeMap<Index, ProposalId>,
+    proposal_ids: BTreeMap<Index, ProposalId>,
     learner: Learner,
 
     /// This member's own proposal, until the member learns that it is chosen.
-    wanted: Option<Entry>,
+    own_proposal: Option<Entry>,
     attempt: Option<Attempt>,
-    held: Option<Held>,
+    held: Option<HeldBallot>,
     /// This member's newest ballot that got values chosen, and the slots of those values.
     won: (Generation, Won),
     reads: Reads,
     /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot at which the value was accepted.
-    supplies: Supplies<(Generation, Index, Generation)>,
+    pending_sends: PendingSends<(Generation, Index, Generation)>,
     /// Arrival time of the last message from each other member.
     contacts: BTreeMap<NodeId, UnhashedTime>,
     timers: Timers,
@@ -81,8 +81,8 @@ impl Engine for Paxos {
     type Message = Message;
     type Options = PaxosConfig;
 
-    fn recover(setup: Setup<PaxosConfig>, outline: &LogSummary) -> Result<Self, StartError> {
-        start::recover(setup, outline)
+    fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result<Self, StartError> {
+        start::recover(setup, summary)
     }
 
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
@@ -104,8 +104,8 @@ impl Engine for Paxos {
                 assert!(index <= self.commit, "only what is committed is applied");
                 self.applied = self.applied.max(index);
             }
-            Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.supplies.sent(sent.to)),
-            Event::Loaded { to } => self.supplies.of(to).filling = None, // this step requests the range again if it is still needed
+            Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.pending_sends.sent(sent.to)),
+            Event::Loaded { to } => self.pending_sends.of(to).loading = None, // this step requests the range again if it is still needed
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
                 self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
@@ -115,9 +115,9 @@ impl Engine for Paxos {
             Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::StoreMet { .. } | Event::Lull => {}
             Event::Tick => self.on_tick(effects),
         }
-        self.answer_reads(effects);
+        self.complete_reads(effects);
         self.propose_if_due(effects);
-        self.supply_what_is_wanted(effects);
+        self.send_requested_entries(effects);
         self.log.write_watermark(self.commit, effects);
     }
 
@@ -141,14 +141,14 @@ impl Engine for Paxos {
     /// Accepts one proposal at a time, and none while no quorum is reachable or the disk hangs. A rejected proposal certainly has no effect,
     /// whereas the outcome of an accepted proposal would be unknown.
     fn takes_proposals(&self) -> bool {
-        let patience = self.timers.timing.election_timeout_min;
+        let timeout = self.timers.timing.election_timeout_min;
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        let is_near = |member| {
-            let heard = self.contacts.get(&member).map(|heard| self.timers.now.since(heard.0));
-            member == self.node || heard.is_some_and(|silence| silence < patience)
+        let is_active = |member| {
+            let elapsed = self.contacts.get(&member).map(|contact| self.timers.now.since(contact.0));
+            member == self.node || elapsed.is_some_and(|elapsed| elapsed < timeout)
         };
-        let near = |phase| self.quorums.holds(phase, &self.membership, is_near);
-        self.wanted.is_none() && !is_disk_hung && near(Phase::One) && near(Phase::Two)
+        let active = |phase| self.quorums.holds(phase, &self.membership, is_active);
+        self.own_proposal.is_none() && !is_disk_hung && active(Phase::One) && active(Phase::Two)
     }
 
     fn standing(&self) -> EngineStatus {
@@ -209,8 +209,8 @@ impl Paxos {
             return;
         }
         // Ignore a member with different settings. It gets no response, so it never persists those settings.
-        let theirs = QuorumConfig { quorums: message.quorums, ..self.acceptor.sizes() };
-        match self.mismatched.meet((from, theirs), self.acceptor.sizes(), &self.membership) {
+        let theirs = QuorumConfig { quorums: message.quorums, ..self.acceptor.quorum_config() };
+        match self.mismatched.check(from, theirs, self.acceptor.quorum_config(), &self.membership) {
             Ok(true) => {}
             Ok(false) => return,
             Err(problem) => return effects.fatal = Some(problem),
@@ -224,7 +224,7 @@ impl Paxos {
             }
             Body::Nack { promised } => self.on_nack(ballot, promised, effects),
             Body::Fetch { slot, accepted } => {
-                self.supplies.of(from).accepted = Some((ballot, slot, accepted));
+                self.pending_sends.of(from).accepted = Some((ballot, slot, accepted));
             }
             Body::Value { .. } => self.on_value(ballot, entries, effects),
             Body::Accept { won } => {
@@ -236,11 +236,11 @@ impl Paxos {
             Body::Poll { round } => self.on_poll(from, round, effects),
             Body::Polled { round, last, commit } => {
                 self.on_polled(from, round, last, effects);
-                self.hear_commit(from, commit, effects);
+                self.on_peer_commit(from, commit, effects);
             }
-            Body::Status { commit } => self.hear_commit(from, commit, effects),
+            Body::Status { commit } => self.on_peer_commit(from, commit, effects),
             Body::Ask { from: slot } => {
-                self.supplies.on_ask((from, slot), (&self.log, self.commit), effects);
+                self.pending_sends.on_ask(from, slot, &self.log, self.commit, effects);
             }
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
         }
@@ -288,9 +288,11 @@ fn refuse(proposal: ProposalId, what: &'static str, effects: &mut Effects<Messag
 /// Hashes the protocol state for model checking, without times and random numbers.
 impl Hash for Paxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, membership, quorums, acceptor, mismatched, log, commit, applied, names, .. } = self;
-        (node, membership, quorums, acceptor, mismatched, log, commit, applied, names).hash(state);
-        (&self.learner, &self.wanted).hash(state);
-        (&self.attempt, &self.held, self.won, &self.reads, &self.supplies, &self.contacts).hash(state);
+        let Self {
+            node, membership, quorums, acceptor, mismatched, log, commit, applied, proposal_ids, ..
+        } = self;
+        (node, membership, quorums, acceptor, mismatched, log, commit, applied, proposal_ids).hash(state);
+        (&self.learner, &self.own_proposal).hash(state);
+        (&self.attempt, &self.held, self.won, &self.reads, &self.pending_sends, &self.contacts).hash(state);
     }
 }

@@ -63,7 +63,7 @@ pub(super) struct Accepting {
 /// A ballot of this member that a quorum has promised for all slots. Until a higher ballot appears, the member skips phase 1 in slots where
 /// that quorum had accepted nothing.
 #[derive(Clone, Copy, Hash, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldBallot {
     pub(super) ballot: Generation,
     /// The first slot from which on no member of the quorum had accepted a value.
     pub(super) free_from: Index,
@@ -81,7 +81,7 @@ impl Paxos {
         } else if !self.takes_proposals() {
             Outcome::Refused(Refusal::NotLeader)
         } else {
-            self.wanted = Some(entry);
+            self.own_proposal = Some(entry);
             Outcome::Accepted(super::NO_BALLOT)
         };
         effects.proposals.push((proposal, outcome));
@@ -91,7 +91,7 @@ impl Paxos {
     pub(super) fn attempt_due(&self) -> Option<Time> {
         if self.attempt.is_some() {
             None
-        } else if self.wanted.is_some() {
+        } else if self.own_proposal.is_some() {
             Some(self.timers.not_before)
         } else if self.is_left_open() {
             Some(self.timers.not_before.max(self.timers.finish))
@@ -118,12 +118,12 @@ impl Paxos {
         let slot = self.commit.next();
         self.timers.retry = self.timers.now + self.timers.timing.heartbeat;
         match self.held {
-            Some(Held { ballot, free_from }) if slot >= free_from => {
+            Some(HeldBallot { ballot, free_from }) if slot >= free_from => {
                 let value = self.own_value();
                 self.begin(ballot, slot);
                 self.propose(value, effects);
             }
-            Some(Held { ballot, .. }) => {
+            Some(HeldBallot { ballot, .. }) => {
                 self.begin(ballot, slot);
                 self.ask_for_promises(effects);
             }
@@ -146,7 +146,7 @@ impl Paxos {
 
     /// Returns the value for an empty slot: this member's own proposal, or a no-op.
     fn own_value(&self) -> Entry {
-        self.wanted.clone().unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
+        self.own_proposal.clone().unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
     }
 
     /// Sends `Prepare` to the voters that have not promised. The ballot is sent only once this member's own promise is durable, so no ballot
@@ -199,7 +199,7 @@ impl Paxos {
         let last = all().map(|promise| promise.last).fold(slot, Index::max);
         let highest =
             all().max_by_key(|promise| (promise.accepted, promise.voter == self.node)).unwrap_or(own);
-        self.held = Some(Held { ballot, free_from: last.next() });
+        self.held = Some(HeldBallot { ballot, free_from: last.next() });
         let mut is_free = highest.accepted == super::NO_BALLOT;
         is_free |= mutated("paxos/single-nothing-adopted");
         if is_free {
@@ -227,7 +227,7 @@ impl Paxos {
             self.held = None;
             self.back_off_for(from);
         } else if from == self.node {
-            self.supplies.of(from).accepted = Some((ballot, slot, accepted));
+            self.pending_sends.of(from).accepted = Some((ballot, slot, accepted));
         } else {
             effects.send(from, After::Now, self.message(ballot, Body::Fetch { slot, accepted }));
         }
@@ -256,13 +256,13 @@ impl Paxos {
         if let Some(attempt) = &mut self.attempt {
             attempt.stage = Stage::Accepting(Accepting { proposal, acks: Vec::new(), writing });
         }
-        self.offer();
+        self.queue_proposal();
     }
 
     /// Queues the proposal for all other members, including learners.
-    fn offer(&mut self) {
+    fn queue_proposal(&mut self) {
         let others: Vec<NodeId> = self.others().collect();
-        others.into_iter().for_each(|member| self.supplies.of(member).proposed = true);
+        others.into_iter().for_each(|member| self.pending_sends.of(member).proposed = true);
     }
 
     /// Records that a voter has durably accepted this ballot's proposal in `slot`.
@@ -350,7 +350,7 @@ impl Paxos {
         match self.attempt.as_ref().map(|attempt| &attempt.stage) {
             Some(Stage::Preparing(_)) => self.ask_for_promises(effects),
             Some(Stage::Fetching(_)) => self.fetch(effects),
-            Some(Stage::Accepting(_)) => self.offer(),
+            Some(Stage::Accepting(_)) => self.queue_proposal(),
             None => {}
         }
     }

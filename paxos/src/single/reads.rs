@@ -21,10 +21,10 @@ pub(super) struct Reads {
     polls: u64,
     /// The offset of all poll ids. It is random for each incarnation, so that a response to an earlier incarnation's poll does not count
     /// (tsoracle #224).
-    base: Base,
+    base: PollOffset,
     polling: Option<Poll>,
     /// Reads that wait for the next poll, with their arrival times.
-    gathering: Vec<(ReadId, UnhashedTime)>,
+    queued: Vec<(ReadId, UnhashedTime)>,
     /// Reads that wait until the commit index reaches their slot.
     waiting: Vec<(Index, ReadId, UnhashedTime)>,
 }
@@ -33,21 +33,21 @@ pub(super) struct Reads {
 #[derive(Clone, Hash, Debug)]
 struct Poll {
     reads: Vec<(ReadId, UnhashedTime)>,
-    heard: Vec<NodeId>,
+    responders: Vec<NodeId>,
     last: Index,
 }
 
 /// A random offset that is excluded from the state hash.
 #[derive(Clone, Copy, Debug)]
-struct Base(u64);
+struct PollOffset(u64);
 
-impl Hash for Base {
+impl Hash for PollOffset {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 impl Reads {
     pub(super) fn new(base: u64) -> Self {
-        Self { polls: 0, base: Base(base), polling: None, gathering: Vec::new(), waiting: Vec::new() }
+        Self { polls: 0, base: PollOffset(base), polling: None, queued: Vec::new(), waiting: Vec::new() }
     }
 
     /// Returns the highest slot that a read waits for.
@@ -56,7 +56,7 @@ impl Reads {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.polling.is_none() && self.gathering.is_empty() && self.waiting.is_empty()
+        self.polling.is_none() && self.queued.is_empty() && self.waiting.is_empty()
     }
 
     const fn round(&self) -> PollRound {
@@ -66,7 +66,7 @@ impl Reads {
     /// Returns the arrival time of the oldest pending read.
     fn oldest(&self) -> Option<Time> {
         let polling = self.polling.iter().flat_map(|poll| &poll.reads);
-        let asked = polling.chain(&self.gathering).map(|(_, since)| since.0);
+        let asked = polling.chain(&self.queued).map(|(_, since)| since.0);
         asked.chain(self.waiting.iter().map(|(.., since)| since.0)).min()
     }
 }
@@ -74,28 +74,28 @@ impl Reads {
 impl Paxos {
     /// Queues a linearizable read.
     pub(super) fn on_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
-        self.reads.gathering.push((id, UnhashedTime(self.timers.now)));
+        self.reads.queued.push((id, UnhashedTime(self.timers.now)));
         self.begin_poll(effects);
     }
 
     /// Starts a poll for the queued reads, unless a poll is in flight. Reads that arrive during a poll share the next poll.
     fn begin_poll(&mut self, effects: &mut Effects<Message>) {
-        if self.reads.polling.is_some() || self.reads.gathering.is_empty() {
+        if self.reads.polling.is_some() || self.reads.queued.is_empty() {
             return;
         }
         let last = self.log.last().max(self.commit);
         self.reads.polls += 1;
-        let reads = std::mem::take(&mut self.reads.gathering);
-        self.reads.polling = Some(Poll { reads, heard: vec![self.node], last });
+        let reads = std::mem::take(&mut self.reads.queued);
+        self.reads.polling = Some(Poll { reads, responders: vec![self.node], last });
         self.poll_again(effects);
-        self.count_answers(effects);
+        self.count_responses(effects);
     }
 
     /// Sends the current poll to the voters that have not responded.
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = &self.reads.polling else { return };
         let message = self.message(super::NO_BALLOT, Body::Poll { round: self.reads.round() });
-        for voter in self.voters().filter(|voter| !poll.heard.contains(voter)) {
+        for voter in self.voters().filter(|voter| !poll.responders.contains(voter)) {
             effects.send(voter, After::Now, message);
         }
     }
@@ -119,20 +119,22 @@ impl Paxos {
             return; // for an earlier poll or an earlier incarnation
         }
         let Some(poll) = &mut self.reads.polling else { return };
-        if !poll.heard.contains(&from) {
-            poll.heard.push(from);
+        if !poll.responders.contains(&from) {
+            poll.responders.push(from);
             if !mutated("paxos/single-read-of-what-is-known") {
                 poll.last = poll.last.max(last);
             }
         }
-        self.count_answers(effects);
+        self.count_responses(effects);
     }
 
-    fn count_answers(&mut self, effects: &mut Effects<Message>) {
+    fn count_responses(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = &self.reads.polling else { return };
-        let heard = |voter| poll.heard.contains(&voter);
+        let responders = |voter| poll.responders.contains(&voter);
         // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
-        if !self.quorums.holds(Phase::One, &self.membership, heard) || !self.membership.quorum_holds(heard) {
+        if !self.quorums.holds(Phase::One, &self.membership, responders)
+            || !self.membership.quorum_holds(responders)
+        {
             return;
         }
         let Some(Poll { reads, last, .. }) = self.reads.polling.take() else { return };
@@ -144,7 +146,7 @@ impl Paxos {
     }
 
     /// Completes the reads whose slots are committed.
-    pub(super) fn answer_reads(&mut self, effects: &mut Effects<Message>) {
+    pub(super) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
         self.reads.waiting.retain(|(slot, id, _)| {
             if *slot <= commit {
@@ -157,13 +159,13 @@ impl Paxos {
     /// Rejects all reads once the oldest has waited for the maximum election timeout, as no quorum is reachable. The node retries them.
     pub(super) fn refuse_old_reads(&mut self, effects: &mut Effects<Message>) {
         let oldest = self.reads.oldest();
-        let patience = self.timers.timing.election_timeout_max;
-        if oldest.is_none_or(|oldest| self.timers.now.since(oldest) < patience) {
+        let timeout = self.timers.timing.election_timeout_max;
+        if oldest.is_none_or(|oldest| self.timers.now.since(oldest) < timeout) {
             return;
         }
         let reads = &mut self.reads;
         let polled = reads.polling.take().map(|poll| poll.reads).unwrap_or_default();
-        let asked = polled.into_iter().chain(reads.gathering.drain(..)).map(|(id, _)| id);
+        let asked = polled.into_iter().chain(reads.queued.drain(..)).map(|(id, _)| id);
         let waiting = reads.waiting.drain(..).map(|(_, id, _)| id);
         effects.reads.extend(asked.chain(waiting).map(|id| (id, Err(Refusal::NotLeader))));
     }

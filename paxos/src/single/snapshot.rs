@@ -17,7 +17,7 @@ impl Paxos {
         let index = mark.index;
         self.log.compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);
-        self.wanted = None;
+        self.own_proposal = None;
         self.commit_upto(index, effects);
     }
 }

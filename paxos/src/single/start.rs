@@ -7,21 +7,21 @@ use consensus_api::{Generation, LogSummary, Setup, StartError, TrackedLog};
 use super::reads::Reads;
 use super::timers::Timers;
 use super::{Paxos, PaxosConfig, Won};
-use crate::chosen::{Learner, Supplies};
+use crate::chosen::{Learner, PendingSends};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{acceptor_of, chosen_in, refuse};
 
 /// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
-pub(super) fn recover(setup: Setup<PaxosConfig>, outline: &LogSummary) -> Result<Paxos, StartError> {
+pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result<Paxos, StartError> {
     let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
     timing.check()?;
     flow.check()?;
     options.check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
-    let acceptor = acceptor_of(node, outline, QuorumConfig { window: 0, quorums })?;
-    let commit = chosen_in(outline);
-    let log = TrackedLog::recover(outline.clone(), commit);
+    let acceptor = acceptor_of(node, summary, QuorumConfig { window: 0, quorums })?;
+    let commit = chosen_in(summary);
+    let log = TrackedLog::recover(summary.clone(), commit);
     let membership =
         log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     quorums.check(&membership)?;
@@ -37,14 +37,14 @@ pub(super) fn recover(setup: Setup<PaxosConfig>, outline: &LogSummary) -> Result
         applied: log.snapshot_index(),
         log,
         commit,
-        names: BTreeMap::new(),
+        proposal_ids: BTreeMap::new(),
         learner: Learner::default(),
-        wanted: None,
+        own_proposal: None,
         attempt: None,
         held: None,
         won: (Generation::ZERO, Won::default()),
         reads,
-        supplies: Supplies::default(),
+        pending_sends: PendingSends::default(),
         contacts: BTreeMap::new(),
         timers,
     })

@@ -55,7 +55,7 @@ impl Timers {
     /// Records that this member's ballot got a value chosen, and ends the backoff.
     pub(super) fn succeeded(&mut self) {
         if let Some(begun) = self.begun.take() {
-            self.backoff.learn(self.now.since(begun));
+            self.backoff.record_latency(self.now.since(begun));
         }
         self.not_before = self.now;
     }
@@ -77,7 +77,7 @@ impl Paxos {
     /// Backs off in favour of `member`.
     pub(super) fn back_off_for(&mut self, member: NodeId) {
         let Timers { now, begun, backoff, prng, .. } = &mut self.timers;
-        backoff.learn(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));
-        self.timers.not_before = *now + backoff.wait(&self.membership, [member, self.node], prng);
+        backoff.record_latency(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));
+        self.timers.not_before = *now + backoff.wait(&self.membership, member, self.node, prng);
     }
 }

@@ -18,76 +18,78 @@ use std::time::Instant;
 use state::{Bounds, ModelState};
 
 /// The statistics of a search.
-struct Seen {
+struct Stats {
     states: usize,
     steps: usize,
     depth: usize,
     /// The values that were chosen in any state.
     chosen: HashSet<Vec<u8>>,
-    ended: usize,
+    /// Number of states in which a client has a response.
+    responded: usize,
 }
 
 /// Explores all reachable states breadth first. Panics if a state violates safety.
-fn search(bounds: &Bounds) -> Seen {
+fn search(bounds: &Bounds) -> Stats {
     let start = ModelState::new(bounds);
     let mut known = HashSet::from([start.fingerprint()]);
-    let mut seen = Seen { states: 1, steps: 0, depth: 0, chosen: HashSet::new(), ended: 0 };
+    let mut stats = Stats { states: 1, steps: 0, depth: 0, chosen: HashSet::new(), responded: 0 };
     let mut level = vec![start];
     while !level.is_empty() {
         let mut next = Vec::new();
         for state in level {
             for transition in state.transitions(bounds) {
                 let mut after = state.clone();
-                seen.steps += 1;
+                stats.steps += 1;
                 if !after.apply(&transition, bounds) {
                     continue;
                 }
                 if known.insert(after.fingerprint()) {
                     after.check();
-                    seen.chosen.extend(after.chosen().map(<[u8]>::to_vec));
-                    seen.ended += usize::from(after.has_response());
+                    stats.chosen.extend(after.chosen().map(<[u8]>::to_vec));
+                    stats.responded += usize::from(after.has_response());
                     next.push(after);
                 }
             }
         }
-        seen.states = known.len();
-        seen.depth += 1;
-        if bound("QUORATE_TELL", 0) > 0 {
-            eprintln!("{} away: {} states", seen.depth, seen.states);
+        stats.states = known.len();
+        stats.depth += 1;
+        if env_number("QUORATE_TELL", 0) > 0 {
+            eprintln!("depth {}: {} states", stats.depth, stats.states);
         }
         level = next;
     }
-    seen
+    stats
 }
 
-fn bound(name: &str, unless: usize) -> usize {
-    std::env::var(name).ok().and_then(|given| given.parse().ok()).unwrap_or(unless)
+/// Returns the number in the environment variable `name`, or `default`.
+fn env_number(name: &str, default: usize) -> usize {
+    std::env::var(name).ok().and_then(|given| given.parse().ok()).unwrap_or(default)
 }
 
 fn explore(bounds: &Bounds) {
     let begin = Instant::now();
-    let seen = search(bounds);
+    let stats = search(bounds);
     println!(
-        "single-decree Paxos, {bounds:?}: {} states, {} steps, the farthest {} away, and there is nothing beyond; {} states in which a proposer was answered; {:.1} s",
-        seen.states,
-        seen.steps,
-        seen.depth,
-        seen.ended,
+        "single-decree Paxos, {bounds:?}: {} states, {} transitions, depth {}, search complete; {} states with a client response; {:.1} s",
+        stats.states,
+        stats.steps,
+        stats.depth,
+        stats.responded,
         begin.elapsed().as_secs_f64()
     );
-    assert_eq!(seen.chosen.len(), bounds.proposers, "each proposer's value is chosen in some run");
-    assert!(seen.ended > 0, "no proposer was ever answered");
+    assert_eq!(stats.chosen.len(), bounds.proposers, "each proposer's value is chosen in some run");
+    assert!(stats.responded > 0, "no client ever got a response");
 }
 
 /// The small search that is part of every test run.
 #[test]
-fn one_ballot_and_a_crash_choose_one_value() {
+fn register_with_one_ballot_and_crash_chooses_one_value() {
     explore(&Bounds { acceptors: 3, proposers: 2, ballots: 1, crashes: 1 });
 }
 
 #[test]
 #[ignore = "takes half a minute with optimisation"]
-fn two_ballots_of_two_proposers_and_a_crash_choose_one_value() {
-    let (ballots, crashes) = (bound("QUORATE_BALLOTS", 2), bound("QUORATE_CRASHES", 1));
+fn register_with_two_ballots_and_crash_chooses_one_value() {
+    let (ballots, crashes) = (env_number("QUORATE_BALLOTS", 2), env_number("QUORATE_CRASHES", 1));
     explore(&Bounds { acceptors: 3, proposers: 2, ballots, crashes });
 }

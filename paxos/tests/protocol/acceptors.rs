@@ -2,7 +2,7 @@
 
 use consensus_api::{Engine as _, Generation, Index};
 
-use super::{ACCEPT, Ballots, Body, Cluster, PREPARE, ballot, is_accepted, is_nack, is_promise};
+use super::{ACCEPT, Body, Cluster, ClusterExt, PREPARE, ballot, is_accepted, is_nack, is_promise};
 
 fn nacks(cluster: &mut Cluster) -> Vec<Generation> {
     let promised = |body| if let Body::Nack { promised } = body { promised } else { Generation::ZERO };
@@ -11,7 +11,7 @@ fn nacks(cluster: &mut Cluster) -> Vec<Generation> {
 
 /// atlasdb #1508; omnipaxos_storage before 0.2.4: a promise is not sent before it is durable.
 #[test]
-fn a_promise_leaves_only_once_it_is_durable() {
+fn promise_is_sent_only_once_durable() {
     let mut cluster = Cluster::new(3);
     cluster.inject(2, 1, ballot(1, 2), PREPARE, &[]);
     assert!(cluster.packets.is_empty());
@@ -29,7 +29,7 @@ fn a_promise_leaves_only_once_it_is_durable() {
 
 /// A promise or an acceptance that waits for the disk is not sent once a higher ballot has been promised.
 #[test]
-fn an_answer_that_waits_is_dropped_when_a_higher_ballot_is_promised() {
+fn held_response_after_higher_promise_is_dropped() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 2));
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[entry]);
@@ -37,7 +37,7 @@ fn an_answer_that_waits_is_dropped_when_a_higher_ballot_is_promised() {
     cluster.complete_writes(1);
     assert!(
         cluster.take(is_accepted).is_empty(),
-        "an answer to the lower ballot was sent after the higher promise"
+        "a response to the lower ballot was sent after the higher promise"
     );
     let promises = cluster.take(is_promise);
     assert_eq!((promises.len(), promises[0].to), (1, 3));
@@ -45,7 +45,7 @@ fn an_answer_that_waits_is_dropped_when_a_higher_ballot_is_promised() {
 
 /// phxpaxos documents it for `iSyncInterval > 0`; libpaxos with `lmdb_sync=0`; CorfuDB #2482.
 #[test]
-fn an_acceptance_leaves_only_once_it_is_durable_and_then_survives() {
+fn acceptance_is_sent_only_once_durable_and_survives_restart() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 2));
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&entry));
@@ -59,7 +59,7 @@ fn an_acceptance_leaves_only_once_it_is_durable_and_then_survives() {
 
 /// caspaxos-kv PR #11: an acceptor must order ballots of the same round by node id.
 #[test]
-fn of_two_ballots_in_one_round_the_lower_is_refused() {
+fn lower_ballot_of_same_round_is_rejected() {
     let mut cluster = Cluster::new(3);
     cluster.inject(3, 1, ballot(1, 3), PREPARE, &[]);
     cluster.complete_writes(1);
@@ -73,7 +73,7 @@ fn of_two_ballots_in_one_round_the_lower_is_refused() {
 
 /// scylladb #6139: accepting an older ballot than the one promised let two writes win.
 #[test]
-fn a_ballot_below_the_promise_is_refused_and_changes_nothing() {
+fn ballot_below_promise_is_rejected_without_effect() {
     let mut cluster = Cluster::new(3);
     cluster.inject(3, 1, ballot(5, 3), PREPARE, &[]);
     cluster.complete_writes(1);
@@ -82,12 +82,12 @@ fn a_ballot_below_the_promise_is_refused_and_changes_nothing() {
     cluster.inject(2, 1, ballot(3, 2), ACCEPT, &[entry]);
     assert_eq!((nacks(&mut cluster), cluster.last(1)), (vec![ballot(5, 3)], 0));
     cluster.inject(2, 1, ballot(4, 2), PREPARE, &[]);
-    assert_eq!(nacks(&mut cluster), [ballot(5, 3)], "the refusal says what to exceed");
+    assert_eq!(nacks(&mut cluster), [ballot(5, 3)], "the rejection names the ballot to exceed");
 }
 
 /// frankenpaxos' CASPaxos acceptor does not raise its round on an accept, so it can accept a lower ballot after a higher ballot.
 #[test]
-fn accepting_a_ballot_promises_it() {
+fn accept_at_higher_ballot_raises_promise() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(7, 2));
     cluster.inject(2, 1, ballot(7, 2), ACCEPT, &[entry]);
@@ -99,7 +99,7 @@ fn accepting_a_ballot_promises_it() {
 
 /// A node detects that its disk was rolled back, and stops (atlasdb #1504 ran into this with wiped nodes).
 #[test]
-fn a_node_that_forgot_its_own_ballot_stops() {
+fn node_seeing_unknown_own_ballot_stops() {
     let mut cluster = Cluster::new(3);
     cluster.inject(2, 1, ballot(0, 1), Body::Nack { promised: ballot(1, 1) }, &[]);
     let cause = cluster.member(1).fatal.clone().expect("it stops");

@@ -1,7 +1,7 @@
 //! Protocol tests of the Paxos engines, which control every message and write.
 
 /// Defines, for each name, a predicate that returns true if a packet's body matches the pattern.
-macro_rules! kinds_of_packets {
+macro_rules! packet_predicates {
     ($($name:ident: $body:pat,)+) => {
         $(pub(crate) fn $name(packet: &Packet) -> bool {
             matches!(packet.message.body, $body)

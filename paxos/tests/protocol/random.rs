@@ -14,7 +14,7 @@ fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
 
 #[test]
 #[ignore = "takes long"]
-fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
+fn multi_paxos_random_schedules_keep_invariants_and_converge() {
     keep_every_law::<MultiPaxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
         MultiPaxosConfig::default()
@@ -27,7 +27,7 @@ fn random_schedules_keep_every_law_of_multi_paxos_and_converge_once_healed() {
 
 #[test]
 #[ignore = "takes long"]
-fn random_schedules_keep_every_law_of_paxos_and_converge_once_healed() {
+fn leaderless_random_schedules_keep_invariants_and_converge() {
     keep_every_law::<Paxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
         PaxosConfig::default().phase_1_quorum(promises).phase_2_quorum(acceptances)

@@ -30,9 +30,10 @@ pub(crate) struct Cluster {
     incarnations: Vec<u64>,
     /// The packets in flight: sender, receiver, message and the sender's disk.
     pub(crate) packets: Vec<(NodeId, NodeId, Message, StoreId)>,
-    pub(crate) asked: Vec<Operation>,
-    pub(crate) moment: u64,
-    pub(crate) dice: u64,
+    pub(crate) history: Vec<Operation>,
+    /// The logical clock of the history.
+    pub(crate) clock: u64,
+    pub(crate) rng_state: u64,
 }
 
 /// Returns a random seed that differs between members and between incarnations.
@@ -44,7 +45,7 @@ impl Cluster {
     /// Returns a bootstrapped cluster of `count` members.
     pub(crate) fn new(count: usize, seed: u64) -> Self {
         let mut cluster = Self::not_bootstrapped(count, seed);
-        cluster.run_until(Self::is_whole);
+        cluster.run_until(Self::can_all_vote);
         cluster
     }
 
@@ -52,22 +53,31 @@ impl Cluster {
         let member =
             |id| Member::new(id, count, StoreId(id as u128 + 1), Timeouts::default(), seed_of(id, 1));
         let (members, incarnations) = ((0..count).map(member).collect(), vec![1; count]);
-        Self { members, incarnations, packets: Vec::new(), asked: Vec::new(), moment: 0, dice: seed }
+        Self { members, incarnations, packets: Vec::new(), history: Vec::new(), clock: 0, rng_state: seed }
     }
 
+    /// Returns a pseudo-random number in `0..below`.
     pub(crate) fn roll(&mut self, below: u64) -> u64 {
-        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.dice >> 33) % below
+        self.rng_state =
+            self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.rng_state >> 33) % below
     }
 
-    pub(crate) fn ask(&mut self, node: usize, key: &'static str, change_id: u128, change: Change) -> usize {
-        let request = self.asked.len();
+    /// Submits a request to a member, and returns its index in the history.
+    pub(crate) fn submit(
+        &mut self,
+        node: usize,
+        key: &'static str,
+        change_id: u128,
+        change: Change,
+    ) -> usize {
+        let request = self.history.len();
         let (key, change_id) = (Bytes::from_static(key.as_bytes()), ChangeId(change_id));
         let incarnation = self.incarnations[node];
-        self.moment += 1;
-        let at = self.moment;
-        let again = self.asked.iter().any(|it| it.change_id == change_id);
-        self.asked.push(Operation {
+        self.clock += 1;
+        let at = self.clock;
+        let again = self.history.iter().any(|it| it.change_id == change_id);
+        self.history.push(Operation {
             key: key.clone(),
             change_id,
             change: change.clone(),
@@ -78,31 +88,32 @@ impl Cluster {
         });
         let member = &mut self.members[node];
         let id = RequestId(request as u64);
-        let asked = register::Request { request: id, id: change_id, again, change };
-        member.core.request(member.now, key, asked, &mut member.effects);
-        self.carry_out(node);
+        let submitted = register::Request { request: id, id: change_id, again, change };
+        member.core.request(member.now, key, submitted, &mut member.effects);
+        self.execute_effects(node);
         request
     }
 
-    pub(crate) fn carry_out(&mut self, node: usize) {
-        self.moment += 1;
+    /// Puts a member's messages on the network, and records the outcomes of its requests.
+    fn execute_effects(&mut self, node: usize) {
+        self.clock += 1;
         let member = &mut self.members[node];
         for outgoing in member.execute_effects() {
             self.packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message, member.store));
         }
         for (RequestId(request), outcome) in member.core.take_outcomes() {
-            let asked = &mut self.asked[request as usize];
+            let asked = &mut self.history[request as usize];
             assert!(
                 asked.ended.is_none() && asked.node == node && asked.incarnation == self.incarnations[node]
             );
-            asked.ended = Some((self.moment, outcome));
+            asked.ended = Some((self.clock, outcome));
         }
     }
 
     /// Makes the oldest pending write of a member durable, if there is any.
     pub(crate) fn complete_write(&mut self, node: usize) {
         if self.members[node].complete_write() {
-            self.carry_out(node);
+            self.execute_effects(node);
         }
     }
 
@@ -113,12 +124,12 @@ impl Cluster {
     }
 
     /// Returns true if a packet in flight matches the predicate.
-    pub(crate) fn is_said(&self, said: impl Fn(&Body) -> bool) -> bool {
-        self.packets.iter().any(|packet| said(&packet.2.body))
+    pub(crate) fn is_in_flight(&self, matches: impl Fn(&Body) -> bool) -> bool {
+        self.packets.iter().any(|packet| matches(&packet.2.body))
     }
 
     /// Returns true if every member can vote, and still could after a crash.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn can_all_vote(&self) -> bool {
         let is_written =
             |(_, batch): &(WriteSeq, Batch)| !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)));
         self.members
@@ -141,15 +152,16 @@ impl Cluster {
         let node = to.0 as usize - 1;
         let member = &mut self.members[node];
         member.core.message(member.now, (*from, *store), message, &mut member.effects);
-        self.carry_out(node);
+        self.execute_effects(node);
     }
 
+    /// Advances a member's clock, and fires its timer if that is due.
     pub(crate) fn pass(&mut self, node: usize, time: Duration) {
         let member = &mut self.members[node];
         member.now = member.now + time;
         if member.core.deadline() <= member.now {
             member.core.tick(member.now, &mut member.effects);
-            self.carry_out(node);
+            self.execute_effects(node);
         }
     }
 
@@ -158,7 +170,7 @@ impl Cluster {
         self.run_until(|cluster| {
             let is_open =
                 |it: &Operation| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
-            !cluster.asked.iter().any(is_open)
+            !cluster.history.iter().any(is_open)
         });
     }
 
@@ -173,12 +185,12 @@ impl Cluster {
         is_over: impl Fn(&Self) -> bool,
     ) {
         while !is_over(self) {
-            self.turn(&gets_through, |_| Duration::from_millis(1));
+            self.run_round(&gets_through, |_| Duration::from_millis(1));
         }
     }
 
     /// Delivers the allowed packets and drops the rest. Then completes one write on each member, and advances the member's clock.
-    pub(crate) fn turn(
+    pub(crate) fn run_round(
         &mut self,
         gets_through: impl Fn(u64, u64, &Body) -> bool,
         time: impl Fn(u64) -> Duration,
@@ -196,57 +208,63 @@ impl Cluster {
 
     /// Runs 400 rounds in which node `gone` is partitioned and its clock is stopped.
     pub(crate) fn run_without(&mut self, gone: u64) {
-        (0..400).for_each(|_| self.turn_without(gone));
+        (0..400).for_each(|_| self.run_round_without(gone));
     }
 
-    pub(crate) fn turn_without(&mut self, gone: u64) {
+    pub(crate) fn run_round_without(&mut self, gone: u64) {
         let time = |id| Duration::from_millis(u64::from(id != gone));
-        self.turn(|from, to, _| from != gone && to != gone, time);
+        self.run_round(|from, to, _| from != gone && to != gone, time);
     }
 
     /// Submits a request, runs the cluster until all requests have finished, and returns the response.
-    pub(crate) fn done(&mut self, node: usize, key: &'static str, change_id: u128, change: Change) -> Answer {
-        let request = self.ask(node, key, change_id, change);
+    pub(crate) fn execute(
+        &mut self,
+        node: usize,
+        key: &'static str,
+        change_id: u128,
+        change: Change,
+    ) -> Answer {
+        let request = self.submit(node, key, change_id, change);
         self.run();
-        self.answer(request).clone()
+        self.response(request).clone()
     }
 
-    pub(crate) fn answer(&self, request: usize) -> &Answer {
-        match &self.asked[request].ended {
-            Some((_, RequestOutcome::Done(answer))) => answer,
+    pub(crate) fn response(&self, request: usize) -> &Answer {
+        match &self.history[request].ended {
+            Some((_, RequestOutcome::Done(response))) => response,
             other => panic!("{other:?}"),
         }
     }
 
     /// Asserts that the responses are linearizable. The version numbers give the order of the changes.
     pub(crate) fn check(&self) {
-        let mut done: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
-        for asked in &self.asked {
-            if let Some((ended, RequestOutcome::Done(answer))) = &asked.ended {
-                done.entry(&asked.key).or_default().push((asked, *ended, answer));
+        let mut completed: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
+        for asked in &self.history {
+            if let Some((ended, RequestOutcome::Done(response))) = &asked.ended {
+                completed.entry(&asked.key).or_default().push((asked, *ended, response));
             }
         }
-        for done in done.values() {
+        for completed in completed.values() {
             let (mut makers, mut values) = (BTreeMap::new(), BTreeMap::new());
-            for (asked, ended, answer) in done {
-                if answer.changed {
-                    let maker = makers.entry(answer.version).or_insert(asked.change_id);
-                    assert_eq!(*maker, asked.change_id, "two changes made version {}", answer.version);
+            for (asked, ended, response) in completed {
+                if response.changed {
+                    let maker = makers.entry(response.version).or_insert(asked.change_id);
+                    assert_eq!(*maker, asked.change_id, "two changes made version {}", response.version);
                     let repeated = |it: &&(&Operation, u64, &Answer)| it.0.change_id == asked.change_id;
-                    for (_, _, again) in done.iter().filter(repeated) {
-                        assert!(!again.changed || again.version == answer.version, "it took effect twice");
+                    for (_, _, again) in completed.iter().filter(repeated) {
+                        assert!(!again.changed || again.version == response.version, "it took effect twice");
                     }
                 } else {
-                    let value = values.entry(answer.version).or_insert(&answer.value);
-                    assert_eq!(*value, &answer.value, "version {} is two values", answer.version);
+                    let value = values.entry(response.version).or_insert(&response.value);
+                    assert_eq!(*value, &response.value, "version {} is two values", response.version);
                 }
-                for (later, _, theirs) in done.iter().filter(|(later, ..)| later.at > *ended) {
+                for (later, _, theirs) in completed.iter().filter(|(later, ..)| later.at > *ended) {
                     // The response to a retry has the version of the earlier attempt.
                     let earlier = |it: &Operation| it.change_id == later.change_id && it.at < later.at;
-                    let repeats = self.asked.iter().any(earlier);
+                    let repeats = self.history.iter().any(earlier);
                     assert!(
-                        repeats || theirs.version >= answer.version + u64::from(theirs.changed),
-                        "{later:?} was answered {theirs:?} after {asked:?} was answered {answer:?}"
+                        repeats || theirs.version >= response.version + u64::from(theirs.changed),
+                        "{later:?} returned {theirs:?} after {asked:?} returned {response:?}"
                     );
                 }
             }

@@ -28,7 +28,7 @@ fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
 #[test]
 #[ignore = "takes long"]
 fn random_schedules_keep_registers_linearizable() {
-    let (mut done, mut unknown, mut resolved, mut wiped) = (0, 0, 0, 0);
+    let (mut completed, mut unknown, mut resolved, mut wiped) = (0, 0, 0, 0);
     for seed in 0..400 {
         let mut cluster = Cluster::new([1, 3, 3, 5][seed as usize % 4], seed);
         let loss = [0, 30, 150][seed as usize / 4 % 3];
@@ -54,10 +54,10 @@ fn random_schedules_keep_registers_linearizable() {
                 90..99 => {
                     let key = ["a", "b"][cluster.roll(2) as usize];
                     let change = any_change(&mut cluster, Bytes::from(number.to_string()));
-                    cluster.ask(node, key, number + 1, change);
+                    cluster.submit(node, key, number + 1, change);
                 }
                 // Lose a disk only after the previous loss is repaired. With two lost disks, no member may hold the value.
-                _ if cluster.members.len() > 1 && cluster.roll(3) == 0 && cluster.is_whole() => {
+                _ if cluster.members.len() > 1 && cluster.roll(3) == 0 && cluster.can_all_vote() => {
                     cluster.wipe(node);
                     wiped += 1;
                 }
@@ -67,7 +67,7 @@ fn random_schedules_keep_registers_linearizable() {
         cluster.run();
         // After an unknown outcome, the client retries the request under the same id.
         let lost: Vec<Operation> = cluster
-            .asked
+            .history
             .iter()
             .filter(|it| it.change != Change::Read)
             .filter(|it| !matches!(&it.ended, Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone))))
@@ -76,108 +76,117 @@ fn random_schedules_keep_registers_linearizable() {
         unknown += lost.len();
         for it in lost.iter().rev().take(4) {
             let key = if it.key == "a" { "a" } else { "b" };
-            let again = cluster.ask(it.node, key, it.change_id.0, it.change.clone());
+            let again = cluster.submit(it.node, key, it.change_id.0, it.change.clone());
             cluster.run();
-            let ended = cluster.asked[again].ended.as_ref().map(|(_, outcome)| outcome);
+            let ended = cluster.history[again].ended.as_ref().map(|(_, outcome)| outcome);
             assert!(matches!(ended, Some(RequestOutcome::Done(_) | RequestOutcome::Forgotten)), "{ended:?}");
-            resolved += usize::from(matches!(ended, Some(RequestOutcome::Done(answer)) if answer.changed));
+            resolved +=
+                usize::from(matches!(ended, Some(RequestOutcome::Done(response)) if response.changed));
         }
         cluster.check();
-        done +=
-            cluster.asked.iter().filter(|it| matches!(it.ended, Some((_, RequestOutcome::Done(_))))).count();
+        completed += cluster
+            .history
+            .iter()
+            .filter(|it| matches!(it.ended, Some((_, RequestOutcome::Done(_)))))
+            .count();
     }
     println!(
-        "{done} requests carried out, {unknown} left in doubt, {resolved} of these resolved to a success, {wiped} disks lost"
+        "{completed} requests executed, {unknown} left in doubt, {resolved} of these resolved to a success, {wiped} disks lost"
     );
-    assert!(done > 1000 && unknown > 10 && resolved > 0 && wiped > 100, "nothing was put to the test");
+    assert!(
+        completed > 1000 && unknown > 10 && resolved > 0 && wiped > 100,
+        "the schedules covered too few cases"
+    );
 }
 
 /// Lamport 2001: exactly one proposed value is chosen, and all responses contain that value.
 #[test]
-fn a_write_once_register_has_one_value() {
+fn write_once_register_with_competing_writers_has_one_value() {
     for seed in 0..50 {
         let mut cluster = Cluster::new(3, seed);
         let asked = [0, 1, 2].map(|node| {
             let value = Bytes::from(format!("of node {node}"));
-            cluster.ask(node, "leader", node as u128 + 1, Change::Init(value))
+            cluster.submit(node, "leader", node as u128 + 1, Change::Init(value))
         });
         cluster.run();
-        let answers = asked.map(|request| cluster.answer(request).clone());
-        assert!(answers.iter().all(|answer| answer.value == answers[0].value && answer.version == 1));
-        assert_eq!(answers.iter().filter(|answer| answer.changed).count(), 1);
+        let responses = asked.map(|request| cluster.response(request).clone());
+        assert!(
+            responses.iter().all(|response| response.value == responses[0].value && response.version == 1)
+        );
+        assert_eq!(responses.iter().filter(|response| response.changed).count(), 1);
     }
 }
 
 /// Returns 3 members, of which only node 1 has accepted a change to version 1.
-fn half_done() -> Cluster {
+fn partially_accepted() -> Cluster {
     let mut cluster = Cluster::new(3, 1);
-    cluster.ask(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
-    cluster.run_until(|cluster| cluster.is_said(|body| matches!(body, Body::Accept(_))));
+    cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
+    cluster.run_until(|cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
     cluster.packets.clear();
     cluster
 }
 
 /// CASSANDRA-12126; scylladb #6299: only one member has accepted a state. Once a read has seen the state, all later reads must see it.
 #[test]
-fn a_read_finishes_what_it_finds_half_done() {
-    let mut cluster = half_done();
-    let unseen = cluster.ask(1, "a", 2, Change::Read);
+fn read_of_partially_accepted_state_finishes_write() {
+    let mut cluster = partially_accepted();
+    let unseen = cluster.submit(1, "a", 2, Change::Read);
     cluster.run_without(1);
-    assert_eq!(cluster.answer(unseen).version, 0, "members 2 and 3 have not heard of it");
+    assert_eq!(cluster.response(unseen).version, 0, "members 2 and 3 have not accepted the change");
     // Now read at nodes 1 and 2. Node 1 holds the unfinished write.
-    let seen = cluster.ask(1, "a", 3, Change::Read);
+    let seen = cluster.submit(1, "a", 3, Change::Read);
     cluster.run_without(3);
-    let later = cluster.ask(2, "a", 4, Change::Read);
+    let later = cluster.submit(2, "a", 4, Change::Read);
     cluster.run();
-    assert_eq!(cluster.answer(seen).version, cluster.answer(later).version);
+    assert_eq!(cluster.response(seen).version, cluster.response(later).version);
     cluster.check();
 }
 
 /// scylladb #6299: a compare-and-set that fails because of an unfinished write must finish that write, whose proposer has crashed.
 #[test]
-fn a_condition_that_fails_finishes_what_it_finds_half_done() {
-    let mut cluster = half_done();
+fn failed_condition_on_partially_accepted_state_finishes_write() {
+    let mut cluster = partially_accepted();
     cluster.crash(0);
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
-    let failed = cluster.ask(1, "a", 2, change.clone());
+    let failed = cluster.submit(1, "a", 2, change.clone());
     cluster.run_without(3);
     let half = Answer { changed: false, version: 1, value: Some(Bytes::from_static(b"half")) };
-    assert_eq!(*cluster.answer(failed), half);
+    assert_eq!(*cluster.response(failed), half);
     // A later request, without node 1, gets the same response.
-    let (again, read) = (cluster.ask(2, "a", 3, change), cluster.ask(2, "a", 4, Change::Read));
+    let (again, read) = (cluster.submit(2, "a", 3, change), cluster.submit(2, "a", 4, Change::Read));
     cluster.run_without(1);
-    assert_eq!((cluster.answer(again), cluster.answer(read)), (&half, &half));
+    assert_eq!((cluster.response(again), cluster.response(read)), (&half, &half));
     cluster.check();
 }
 
 /// The response was lost, and another client has written since. The retry gets the response of the first attempt.
 #[test]
-fn a_repeated_change_takes_effect_once() {
+fn retried_change_takes_effect_once() {
     let mut cluster = Cluster::new(3, 1);
     let value = |text: &'static str| Bytes::from_static(text.as_bytes());
-    let first = cluster.done(0, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
-    cluster.done(1, "a", 2, Change::Put(value("theirs")));
-    let again = cluster.done(2, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
+    let first = cluster.execute(0, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
+    cluster.execute(1, "a", 2, Change::Put(value("theirs")));
+    let again = cluster.execute(2, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
     assert_eq!((first.version, again.version, again.changed), (1, 1, true));
-    assert_eq!(again.value, Some(value("theirs")), "and of what is there now");
+    assert_eq!(again.value, Some(value("theirs")), "the response has the current value");
 }
 
 /// The journal is compacted when most of it is obsolete, and recovers the same state afterwards.
 #[test]
-fn a_journal_does_not_grow_for_ever() {
+fn journal_with_obsolete_entries_is_compacted() {
     let mut cluster = Cluster::new(1, 1);
     for number in 0..6000_u128 {
-        cluster.done(0, "a", number + 1, Change::Put(Bytes::from(number.to_string())));
+        cluster.execute(0, "a", number + 1, Change::Put(Bytes::from(number.to_string())));
     }
     cluster.complete_write(0);
     assert!(cluster.members[0].disk.len() < 5000, "{} records", cluster.members[0].disk.len());
     cluster.crash(0);
-    assert_eq!(cluster.done(0, "a", 9999, Change::Read).version, 6000);
+    assert_eq!(cluster.execute(0, "a", 9999, Change::Read).version, 6000);
 }
 
 /// Compaction rewrites a bounded amount at a time, so no write waits long and no batch exceeds the log's limit.
 #[test]
-fn a_journal_is_written_anew_in_parts() {
+fn journal_compaction_writes_bounded_batches() {
     let mut cluster = Cluster::new(3, 1);
     let put = |cluster: &mut Cluster, key: u64, version, value| {
         let ballot = Generation::new(version, NodeId(2));
@@ -207,8 +216,9 @@ fn a_journal_is_written_anew_in_parts() {
     }
 }
 
-fn half_accepted_by(cluster: &mut Cluster, to: u64) {
-    cluster.run_until(|cluster| cluster.is_said(|body| matches!(body, Body::Accept(_))));
+/// Runs until a proposer sends `Accept`, lets only node `to` accept it, and drops the responses.
+fn accept_only_at(cluster: &mut Cluster, to: u64) {
+    cluster.run_until(|cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
     for packet in std::mem::take(&mut cluster.packets) {
         if packet.1.0 == to {
             cluster.deliver(&packet);
@@ -221,55 +231,55 @@ fn half_accepted_by(cluster: &mut Cluster, to: u64) {
 /// A member's attempt is preempted, another member finishes the change, and more changes follow than are recorded. The client still learns
 /// of its success, as long as its member has made no other change. The change must not be applied twice.
 #[test]
-fn a_change_that_others_finished_is_known_to_its_keeper_however_many_follow() {
+fn change_finished_by_other_member_is_recognised_by_proposer() {
     let mut cluster = Cluster::new(3, 1);
     let value = Bytes::from_static(b"half");
-    let half = cluster.ask(0, "a", 1, Change::CompareAndSet { version: 0, value });
-    half_accepted_by(&mut cluster, 2);
+    let half = cluster.submit(0, "a", 1, Change::CompareAndSet { version: 0, value });
+    accept_only_at(&mut cluster, 2);
     for number in 0..40 {
-        let rival = cluster.ask(1, "a", 100 + number, Change::Put(Bytes::from(number.to_string())));
-        while cluster.asked[rival].ended.is_none() {
-            cluster.turn_without(1);
+        let competing = cluster.submit(1, "a", 100 + number, Change::Put(Bytes::from(number.to_string())));
+        while cluster.history[competing].ended.is_none() {
+            cluster.run_round_without(1);
         }
     }
-    assert!(cluster.asked[half].ended.is_none(), "it still waits");
+    assert!(cluster.history[half].ended.is_none(), "it still waits");
     cluster.run();
-    let answer = cluster.answer(half);
-    assert_eq!((answer.changed, answer.version), (true, 1));
+    let response = cluster.response(half);
+    assert_eq!((response.changed, response.version), (true, 1));
     cluster.check();
 }
 
 /// After many later changes, the other members no longer know the outcome of a retried change, and report that.
 #[test]
-fn a_change_asked_for_again_too_late_is_said_to_be_forgotten() {
+fn late_retry_returns_forgotten() {
     let mut cluster = Cluster::new(3, 1);
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"first") };
-    cluster.done(0, "a", 1, change.clone());
+    cluster.execute(0, "a", 1, change.clone());
     for number in 0..40 {
-        cluster.done(number % 2, "a", 100 + number as u128, Change::Put(Bytes::from_static(b"later")));
+        cluster.execute(number % 2, "a", 100 + number as u128, Change::Put(Bytes::from_static(b"later")));
     }
-    let late = cluster.ask(2, "a", 1, change.clone());
+    let late = cluster.submit(2, "a", 1, change.clone());
     cluster.run();
     assert_eq!(
-        cluster.asked[late].ended.as_ref().map(|(_, outcome)| outcome),
+        cluster.history[late].ended.as_ref().map(|(_, outcome)| outcome),
         Some(&RequestOutcome::Forgotten)
     );
-    let other = cluster.done(2, "a", 2, change);
-    assert!(!other.changed, "of one that was never asked for before it is certain");
+    let other = cluster.execute(2, "a", 2, change);
+    assert!(!other.changed, "a first attempt has a definite outcome");
 }
 
 /// All members change one register continuously. A backoff that grows with each defeat would starve all but one member with 5 ms writes.
 /// A packet takes 0.1 ms, and a write takes `hops` times as long.
 #[test]
-fn each_keeper_has_its_turn() {
+fn competing_register_members_do_not_starve() {
     for (members, hops) in [(2, 3), (3, 3), (3, 50), (5, 50)] {
         let mut cluster = Cluster::new(members, 1);
-        let ask = |cluster: &mut Cluster, node| {
-            let number = cluster.asked.len() as u128 + 1;
-            cluster.ask(node, "a", number, Change::Put(Bytes::new()))
+        let submit = |cluster: &mut Cluster, node| {
+            let number = cluster.history.len() as u128 + 1;
+            cluster.submit(node, "a", number, Change::Put(Bytes::new()))
         };
-        let mut wanted: Vec<usize> = (0..members).map(|node| ask(&mut cluster, node)).collect();
-        let mut turns = vec![0; members];
+        let mut current: Vec<usize> = (0..members).map(|node| submit(&mut cluster, node)).collect();
+        let mut successes = vec![0; members];
         for hop in 1..=20_000 {
             for packet in std::mem::take(&mut cluster.packets) {
                 cluster.deliver(&packet);
@@ -279,32 +289,35 @@ fn each_keeper_has_its_turn() {
                     cluster.complete_write(node);
                 }
                 cluster.pass(node, Duration::from_micros(100));
-                if cluster.asked[wanted[node]].ended.is_some() {
-                    turns[node] += 1;
-                    wanted[node] = ask(&mut cluster, node);
+                if cluster.history[current[node]].ended.is_some() {
+                    successes[node] += 1;
+                    current[node] = submit(&mut cluster, node);
                 }
             }
         }
-        let fair = turns.iter().sum::<usize>() / members;
-        assert!(fair > 0 && turns.iter().all(|had| *had >= fair / 4), "writes of {hops} hops: {turns:?}");
+        let fair = successes.iter().sum::<usize>() / members;
+        assert!(
+            fair > 0 && successes.iter().all(|had| *had >= fair / 4),
+            "writes of {hops} hops: {successes:?}"
+        );
     }
 }
 
 #[test]
-fn what_is_asked_again_without_a_quorum_stays_open() {
+fn retry_without_quorum_returns_unknown() {
     let mut cluster = Cluster::new(3, 1);
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
-    let first = cluster.ask(0, "a", 1, change.clone());
-    half_accepted_by(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
+    let first = cluster.submit(0, "a", 1, change.clone());
+    accept_only_at(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
     let again = |cluster: &mut Cluster, asked: usize| {
-        while cluster.asked[asked].ended.is_none() {
+        while cluster.history[asked].ended.is_none() {
             cluster.packets.clear();
             cluster.pass(0, Duration::from_millis(10));
             cluster.complete_write(0);
         }
-        assert!(matches!(cluster.asked[asked].ended, Some((_, RequestOutcome::Unknown))));
+        assert!(matches!(cluster.history[asked].ended, Some((_, RequestOutcome::Unknown))));
     };
     again(&mut cluster, first);
-    let second = cluster.ask(0, "a", 1, change);
+    let second = cluster.submit(0, "a", 1, change);
     again(&mut cluster, second);
 }

@@ -18,18 +18,18 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-use super::{Call, Driver, open};
+use super::{Call, Driver, decode_frame};
 use crate::{REQUESTS_MAX, RegisterError};
 
 const US: NodeId = NodeId(1);
 
 /// The state of the mock log, transport and clock.
 #[derive(Debug)]
-struct Surroundings {
+struct MockState {
     now: Time,
-    room: DiskSpace,
+    space: DiskSpace,
     /// The free space to report after the next query.
-    room_then: Option<DiskSpace>,
+    next_space: Option<DiskSpace>,
     /// Every batch submitted to the log.
     written: Vec<(WriteSeq, Batch)>,
     durable: WriteSeq,
@@ -42,9 +42,10 @@ struct Surroundings {
     frame_bytes_max: usize,
 }
 
+/// A mock log, transport, clock and timer. All clones share one state.
 #[derive(Clone, Debug)]
-struct Shared {
-    surroundings: Arc<Mutex<Surroundings>>,
+struct Mock {
+    state: Arc<Mutex<MockState>>,
     /// Set only in the clone that serves as the log.
     last_sync: Option<Arc<LastSync>>,
 }
@@ -63,12 +64,12 @@ impl Drop for LastSync {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Surroundings> {
-        self.surroundings.lock().unwrap()
+impl Mock {
+    fn lock(&self) -> MutexGuard<'_, MockState> {
+        self.state.lock().unwrap()
     }
 
-    fn arrives(&self, from: u64, key: &'static str, round: u64, body: Body) {
+    fn receive(&self, from: u64, key: &'static str, round: u64, body: Body) {
         self.lock().arrivals.insert(0, frame(from, key, Generation::new(round, NodeId(from)), body));
     }
 
@@ -82,15 +83,15 @@ impl Shared {
 
     /// Returns the state machine that a restart would recover from the durable writes.
     fn after_a_crash(&self) -> Registers {
-        let (surroundings, mut outline, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
-        let durable = surroundings.written.iter().filter(|(seq, _)| *seq <= surroundings.durable);
+        let (state, mut summary, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
+        let durable = state.written.iter().filter(|(seq, _)| *seq <= state.durable);
         for op in durable.flat_map(|(_, batch)| batch.ops()) {
-            outline.replay(op);
+            summary.replay(op);
             if let Op::Put(entry) = op {
                 entries.push(entry.clone());
             }
         }
-        keeper(&outline, &entries)
+        recover_member(&summary, &entries)
     }
 }
 
@@ -100,7 +101,7 @@ fn frame(from: u64, key: &'static str, ballot: Generation, body: Body) -> Transp
     TransportEvent::Frame { from: NodeId(from), frame: Frame { head: head.freeze(), body: Bytes::new() } }
 }
 
-impl LogStorage for Shared {
+impl LogStorage for Mock {
     type Reader = MemoryReader;
 
     fn attach(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
@@ -113,18 +114,18 @@ impl LogStorage for Shared {
     }
 
     fn poll_durable(&mut self, _: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        let mut surroundings = self.lock();
-        if surroundings.reported == surroundings.durable {
+        let mut state = self.lock();
+        if state.reported == state.durable {
             return Poll::Pending;
         }
-        surroundings.reported = surroundings.durable;
-        Poll::Ready(Ok(surroundings.durable))
+        state.reported = state.durable;
+        Poll::Ready(Ok(state.durable))
     }
 
     fn room(&self) -> DiskSpace {
-        let mut surroundings = self.lock();
-        let then = surroundings.room_then.take().unwrap_or(surroundings.room);
-        std::mem::replace(&mut surroundings.room, then)
+        let mut state = self.lock();
+        let then = state.next_space.take().unwrap_or(state.space);
+        std::mem::replace(&mut state.space, then)
     }
 
     fn reader(&self) -> MemoryReader {
@@ -132,24 +133,24 @@ impl LogStorage for Shared {
     }
 }
 
-impl Transport for Shared {
+impl Transport for Mock {
     fn attach(&mut self, _: &Identity) -> Result<(), TransportError> {
         Ok(())
     }
 
     fn send(&mut self, to: NodeId, _: Lane, frame: Frame) -> Result<(), SendError> {
-        let mut surroundings = self.lock();
-        if frame.len() > surroundings.frame_bytes_max {
+        let mut state = self.lock();
+        if frame.len() > state.frame_bytes_max {
             return Err(SendError::TooLarge);
         }
-        surroundings.sent.push((to, open(frame.head).unwrap().1));
+        state.sent.push((to, decode_frame(frame.head).unwrap().1));
         Ok(())
     }
 
     fn poll_arrival(&mut self, _: &mut Context<'_>) -> Poll<TransportEvent> {
-        let mut surroundings = self.lock();
-        let next = surroundings.arrivals.pop().or_else(|| surroundings.endless.clone());
-        surroundings.taken += usize::from(next.is_some());
+        let mut state = self.lock();
+        let next = state.arrivals.pop().or_else(|| state.endless.clone());
+        state.taken += usize::from(next.is_some());
         next.map_or(Poll::Pending, Poll::Ready)
     }
 
@@ -158,7 +159,7 @@ impl Transport for Shared {
     }
 }
 
-impl Clock for Shared {
+impl Clock for Mock {
     fn now(&self) -> Time {
         self.lock().now
     }
@@ -172,31 +173,32 @@ impl Clock for Shared {
     }
 }
 
-impl Timer for Shared {
+impl Timer for Mock {
     fn poll_until(&mut self, _: &mut Context<'_>, _: Time) -> Poll<()> {
         Poll::Pending
     }
 }
 
 /// Recovers member 1 of 3. Its log has no store id, so the member votes without a bootstrap.
-fn keeper(outline: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
+fn recover_member(summary: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);
-    Registers::recover((US, StoreId::default()), members, (outline, entries), times).unwrap()
+    Registers::recover((US, StoreId::default()), members, (summary, entries), times).unwrap()
 }
 
-struct Bench {
-    driver: Driver<Shared, Shared>,
-    shared: Shared,
+/// A driver on the mocks, and the sender for its requests.
+struct Harness {
+    driver: Driver<Mock, Mock>,
+    mock: Mock,
     requests: mpsc::Sender<Call>,
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
-        let surroundings = Surroundings {
+        let state = MockState {
             now: Time::ZERO,
-            room: DiskSpace::Ample,
-            room_then: None,
+            space: DiskSpace::Ample,
+            next_space: None,
             written: Vec::new(),
             durable: WriteSeq(0),
             reported: WriteSeq(0),
@@ -206,13 +208,12 @@ impl Bench {
             sent: Vec::new(),
             frame_bytes_max: usize::MAX,
         };
-        let shared = Shared { surroundings: Arc::new(Mutex::new(surroundings)), last_sync: None };
+        let mock = Mock { state: Arc::new(Mutex::new(state)), last_sync: None };
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let core = keeper(&LogSummary::default(), &[]);
-        let (log, transport, clock) = (shared.clone(), shared.clone(), Arc::new(shared.clone()));
-        let driver =
-            Driver::new((core, US, StoreId::default()), log, transport, clock, (receiver, Arc::default()));
-        Self { driver, shared, requests }
+        let core = recover_member(&LogSummary::default(), &[]);
+        let (log, transport, clock) = (mock.clone(), mock.clone(), Arc::new(mock.clone()));
+        let driver = Driver::new(core, US, StoreId::default(), log, transport, clock, receiver);
+        Self { driver, mock, requests }
     }
 
     /// Polls the driver once.
@@ -221,41 +222,40 @@ impl Bench {
     }
 
     fn durable(&mut self, seq: u64) {
-        self.shared.lock().durable = WriteSeq(seq);
+        self.mock.lock().durable = WriteSeq(seq);
         self.run();
     }
 
     /// Makes all submitted writes durable.
     fn sync(&mut self) {
-        while let Some(last) = self.shared.writes().pop().filter(|last| *last > self.shared.lock().durable.0)
-        {
+        while let Some(last) = self.mock.writes().pop().filter(|last| *last > self.mock.lock().durable.0) {
             self.durable(last);
         }
     }
 
     fn put(&mut self, key: &'static str) -> oneshot::Receiver<Result<Answer, RegisterError>> {
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let change = Change::Put("value".into());
-        let call = Call { key: key.into(), id: ChangeId(1), again: false, change, answer };
+        let call = Call { key: key.into(), id: ChangeId(1), again: false, change, response };
         assert!(self.requests.try_send(call).is_ok());
         self.run();
-        answered
+        receiver
     }
 }
 
 #[test]
-fn what_queues_during_a_write_is_written_together_and_each_answer_waits_for_its_own_write() {
-    let mut bench = Bench::new();
+fn queued_writes_are_batched_and_responses_wait_for_their_write() {
+    let mut harness = Harness::new();
     let frames = [("a", Body::Prepare), ("b", Body::Prepare), ("a", Body::Accept(State::default()))];
     for (key, body) in frames {
-        bench.shared.arrives(2, key, 1, body);
-        bench.run();
+        harness.mock.receive(2, key, 1, body);
+        harness.run();
     }
-    assert_eq!((bench.shared.writes(), bench.shared.sent()), (vec![1], vec![]));
+    assert_eq!((harness.mock.writes(), harness.mock.sent()), (vec![1], vec![]));
     let mut sent_once_durable = |seq| {
-        bench.durable(seq);
-        let sent = bench.shared.sent().into_iter().map(|(_, message)| (message.key, message.body));
-        (bench.shared.writes(), sent.collect::<Vec<_>>())
+        harness.durable(seq);
+        let sent = harness.mock.sent().into_iter().map(|(_, message)| (message.key, message.body));
+        (harness.mock.writes(), sent.collect::<Vec<_>>())
     };
     assert_eq!(sent_once_durable(1), (vec![1, 3], vec![("a".into(), Body::Promise(None))]));
     let both = vec![("b".into(), Body::Promise(None)), ("a".into(), Body::Accepted)];
@@ -263,55 +263,55 @@ fn what_queues_during_a_write_is_written_together_and_each_answer_waits_for_its_
 }
 
 #[test]
-fn a_held_promise_is_not_sent_once_a_higher_one_was_made() {
-    let mut bench = Bench::new();
+fn held_promise_after_higher_promise_is_dropped() {
+    let mut harness = Harness::new();
     for from in [2, 3] {
-        bench.shared.arrives(from, "a", from, Body::Prepare);
-        bench.run();
+        harness.mock.receive(from, "a", from, Body::Prepare);
+        harness.run();
     }
-    bench.sync();
-    let sent = bench.shared.sent();
+    harness.sync();
+    let sent = harness.mock.sent();
     assert_eq!(sent.iter().map(|(to, _)| to.0).collect::<Vec<_>>(), [3], "{sent:?}");
 }
 
 /// Under random requests, messages and syncs, every promise and acceptance that was sent would survive a crash at that moment.
 #[test]
-fn no_crash_forgets_what_was_sent() {
+fn sent_promises_and_acceptances_survive_any_crash() {
     let (mut promises, mut acceptances) = (0, 0);
     for seed in 0..40 {
-        let (mut bench, mut prng) = (Bench::new(), Prng::of(seed, US));
+        let (mut harness, mut prng) = (Harness::new(), Prng::of(seed, US));
         for _ in 0..150 {
             let (key, from) = (["a", "b", "c"][prng.below(3) as usize], 2 + prng.below(2));
             let round = 1 + prng.below(12);
             match prng.below(6) {
-                0 => drop(bench.put(key)),
-                1 => bench.shared.arrives(from, key, round, Body::Prepare),
-                2 => bench.shared.arrives(from, key, round, Body::Accept(State::default())),
+                0 => drop(harness.put(key)),
+                1 => harness.mock.receive(from, key, round, Body::Prepare),
+                2 => harness.mock.receive(from, key, round, Body::Accept(State::default())),
                 3 => {
                     // Another member grants this member's current ballot.
-                    let ballot = bench.driver.core.cell(key.as_bytes()).map(|(promised, _)| promised);
+                    let ballot = harness.driver.core.cell(key.as_bytes()).map(|(promised, _)| promised);
                     let body = if prng.below(2) == 0 { Body::Promise(None) } else { Body::Accepted };
-                    let answer = frame(from, key, ballot.unwrap_or_default(), body);
-                    bench.shared.lock().arrivals.push(answer);
+                    let response = frame(from, key, ballot.unwrap_or_default(), body);
+                    harness.mock.lock().arrivals.push(response);
                 }
                 4 => {
-                    let mut surroundings = bench.shared.lock();
-                    surroundings.now = surroundings.now + Duration::from_millis(prng.below(200));
+                    let mut state = harness.mock.lock();
+                    state.now = state.now + Duration::from_millis(prng.below(200));
                 }
                 _ => {
-                    let mut surroundings = bench.shared.lock();
-                    let (first, last) = (surroundings.durable.0, surroundings.written.len());
-                    let next = surroundings.written.iter().map(|(seq, _)| *seq).find(|seq| seq.0 > first);
-                    surroundings.durable = next.unwrap_or(WriteSeq(first));
+                    let mut state = harness.mock.lock();
+                    let (first, last) = (state.durable.0, state.written.len());
+                    let next = state.written.iter().map(|(seq, _)| *seq).find(|seq| seq.0 > first);
+                    state.durable = next.unwrap_or(WriteSeq(first));
                     assert!(last < 10_000);
                 }
             }
-            bench.run();
-            let sent = bench.shared.sent();
+            harness.run();
+            let sent = harness.mock.sent();
             if sent.is_empty() {
                 continue;
             }
-            let recovered = bench.shared.after_a_crash();
+            let recovered = harness.mock.after_a_crash();
             for (_, Message { key, ballot, body }) in sent {
                 let (promised, accepted) = recovered.cell(&key).unwrap_or_default();
                 match body {
@@ -333,64 +333,64 @@ fn no_crash_forgets_what_was_sent() {
 }
 
 #[test]
-fn a_driver_whose_log_stalls_takes_in_no_more_than_it_can_hold() {
-    let mut bench = Bench::new();
-    bench.shared.arrives(2, "a", 1, Body::Prepare);
-    bench.shared.lock().endless = Some(frame(2, "a", Generation::ZERO, Body::Look));
-    (0..50).for_each(|_| bench.run());
-    let taken = bench.shared.lock().taken;
+fn driver_with_stalled_log_applies_backpressure() {
+    let mut harness = Harness::new();
+    harness.mock.receive(2, "a", 1, Body::Prepare);
+    harness.mock.lock().endless = Some(frame(2, "a", Generation::ZERO, Body::Look));
+    (0..50).for_each(|_| harness.run());
+    let taken = harness.mock.lock().taken;
     assert!(taken < 20_000, "{taken}");
 
-    bench.durable(1);
-    assert!(bench.shared.lock().taken > taken, "the driver continues once the log has caught up");
+    harness.durable(1);
+    assert!(harness.mock.lock().taken > taken, "the driver continues once the log has caught up");
 }
 
 #[test]
-fn a_full_disk_stops_only_what_needs_room() {
-    let mut bench = Bench::new();
-    let mut answered = bench.put("a");
-    bench.sync();
-    bench.shared.arrives(2, "b", 1, Body::Prepare);
-    bench.run();
-    let ballot = bench.driver.core.cell(b"a").unwrap().0;
+fn full_disk_drops_only_messages_that_need_a_write() {
+    let mut harness = Harness::new();
+    let mut receiver = harness.put("a");
+    harness.sync();
+    harness.mock.receive(2, "b", 1, Body::Prepare);
+    harness.run();
+    let ballot = harness.driver.core.cell(b"a").unwrap().0;
     let promise = frame(2, "a", ballot, Body::Promise(None));
-    bench.shared.lock().arrivals.push(promise);
-    bench.run();
-    bench.sync();
-    let writes = bench.shared.writes();
-    bench.shared.sent();
+    harness.mock.lock().arrivals.push(promise);
+    harness.run();
+    harness.sync();
+    let writes = harness.mock.writes();
+    harness.mock.sent();
 
-    bench.shared.lock().room = DiskSpace::Spent;
-    bench.shared.arrives(2, "c", 1, Body::Prepare);
-    bench.shared.arrives(2, "b", 1, Body::Accept(State::default()));
-    bench.shared.arrives(3, "b", 1, Body::Look);
+    harness.mock.lock().space = DiskSpace::Spent;
+    harness.mock.receive(2, "c", 1, Body::Prepare);
+    harness.mock.receive(2, "b", 1, Body::Accept(State::default()));
+    harness.mock.receive(3, "b", 1, Body::Look);
     let accepted = frame(2, "a", ballot, Body::Accepted);
-    bench.shared.lock().arrivals.push(accepted);
-    bench.run();
-    assert_eq!(bench.shared.writes(), writes, "no entry is written");
-    let sent = bench.shared.sent();
+    harness.mock.lock().arrivals.push(accepted);
+    harness.run();
+    assert_eq!(harness.mock.writes(), writes, "no entry is written");
+    let sent = harness.mock.sent();
     assert!(matches!(&sent[..], [(NodeId(3), Message { body: Body::Seen(None), .. })]), "{sent:?}");
-    assert!(answered.try_recv().unwrap().unwrap().changed, "a majority has accepted it");
+    assert!(receiver.try_recv().unwrap().unwrap().changed, "a majority has accepted it");
 }
 
 #[test]
-fn a_request_that_comes_after_room_was_made_is_taken() {
-    let mut bench = Bench::new();
-    bench.shared.lock().room = DiskSpace::Scarce;
-    bench.shared.lock().room_then = Some(DiskSpace::Ample);
-    assert!(bench.put("a").try_recv().is_err(), "it is under way");
+fn request_after_disk_space_is_freed_is_accepted() {
+    let mut harness = Harness::new();
+    harness.mock.lock().space = DiskSpace::Scarce;
+    harness.mock.lock().next_space = Some(DiskSpace::Ample);
+    assert!(harness.put("a").try_recv().is_err(), "the request is in progress");
 }
 
 #[test]
-fn closing_the_log_does_not_block_the_runtime() {
-    let mut bench = Bench::new();
+fn log_close_does_not_block_runtime() {
+    let mut harness = Harness::new();
     let ((allow, allowed), (was_allowed, outcome)) = (std_mpsc::channel(), std_mpsc::channel());
     let allowed = Mutex::new(allowed);
-    bench.driver.log.last_sync = Some(Arc::new(LastSync { allowed, was_allowed }));
-    drop(bench.requests);
+    harness.driver.log.last_sync = Some(Arc::new(LastSync { allowed, was_allowed }));
+    drop(harness.requests);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        runtime.spawn(bench.driver.run()).await.unwrap();
+        runtime.spawn(harness.driver.run()).await.unwrap();
         allow.send(()).unwrap();
     });
     assert_eq!(outcome.recv(), Ok(true));
@@ -398,9 +398,9 @@ fn closing_the_log_does_not_block_the_runtime() {
 
 /// Collects log lines.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
+struct LogLines(Arc<Mutex<Vec<String>>>);
 
-impl Visit for Lines {
+impl Visit for LogLines {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         if field.name() == "message" {
             self.0.lock().unwrap().push(format!("{value:?}"));
@@ -408,7 +408,7 @@ impl Visit for Lines {
     }
 }
 
-impl Subscriber for Lines {
+impl Subscriber for LogLines {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
@@ -428,18 +428,19 @@ impl Subscriber for Lines {
 }
 
 #[test]
-fn what_the_operator_should_know_is_logged_once() {
-    let (mut bench, lines) = (Bench::new(), Lines::default());
-    bench.shared.lock().frame_bytes_max = 8;
+fn repeated_warnings_are_logged_once() {
+    let (mut harness, lines) = (Harness::new(), LogLines::default());
+    harness.mock.lock().frame_bytes_max = 8;
     // With a single subscriber, tracing caches the interest of the first thread that reaches a call site, which may be another test's.
-    let _second = tracing::Dispatch::new(Lines::default());
+    let _second = tracing::Dispatch::new(LogLines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
-    for room in [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent, DiskSpace::Scarce, DiskSpace::Ample] {
-        bench.shared.lock().room = room;
-        bench.shared.arrives(2, "a", 1, Body::Look);
+    for space in [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent, DiskSpace::Scarce, DiskSpace::Ample]
+    {
+        harness.mock.lock().space = space;
+        harness.mock.receive(2, "a", 1, Body::Look);
         let frame = Frame { head: Bytes::from_static(b"?"), body: Bytes::new() };
-        bench.shared.lock().arrivals.push(TransportEvent::Frame { from: NodeId(3), frame });
-        bench.run();
+        harness.mock.lock().arrivals.push(TransportEvent::Frame { from: NodeId(3), frame });
+        harness.run();
     }
     let expected = [
         "node 3 sent an invalid frame: not a message: it is cut short",

@@ -2,11 +2,11 @@
 
 use quorate_paxos::Body;
 
-use crate::multi::{ACCEPT, Ballots, Cluster, PREPARE, ballot, is_prepare, is_promise, timing};
+use crate::multi::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_prepare, is_promise, timing};
 
 /// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on EPaxos' single ballot.
 #[test]
-fn a_report_names_the_ballot_at_which_the_value_was_accepted() {
+fn report_carries_accepted_ballot_not_promised_ballot() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(7, 2));
     cluster.inject(2, 1, ballot(7, 2), ACCEPT, std::slice::from_ref(&entry));
@@ -24,7 +24,7 @@ fn a_report_names_the_ballot_at_which_the_value_was_accepted() {
 /// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
 /// so a crash cannot make a member start the same ballot twice.
 #[test]
-fn a_ballot_is_begun_once_whatever_a_crash_takes() {
+fn ballot_after_restart_is_not_reused() {
     let mut cluster = Cluster::new(3);
     let first = cluster.begin_ballot(1);
     let asked = cluster.take(is_prepare);
@@ -42,7 +42,7 @@ fn a_ballot_is_begun_once_whatever_a_crash_takes() {
 
 /// Until a proposer's own promise is durable, the proposer sends nothing at that ballot, not even the commit index.
 #[test]
-fn a_ballot_is_sent_only_once_it_is_durable() {
+fn own_ballot_is_sent_only_once_durable() {
     let mut cluster = Cluster::new(3);
     cluster.elect(2);
     cluster.write(2);
@@ -55,5 +55,5 @@ fn a_ballot_is_sent_only_once_it_is_durable() {
     assert_eq!((cluster.engine(1).promised(), cluster.commit(1)), (ballot(2, 1), 2));
     assert!(cluster.packets.is_empty(), "{:?}", cluster.packets);
     cluster.restart(1);
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "no other member knows of the other either");
+    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "the ballot that was never sent is lost");
 }

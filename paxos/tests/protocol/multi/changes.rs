@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{Engine, EntryKind, Index, NodeId, Outcome, ReadRound, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
-use crate::multi::{Ballots, Cluster, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed};
+use crate::multi::{Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed};
 
 /// Returns a cluster with voters 1, 2 and 3, leader 1, and the caught-up learners 4 and 5.
 fn with_learners(window: u64) -> Cluster {
@@ -26,7 +26,7 @@ fn slot_of_membership(cluster: &Cluster, id: u64) -> u64 {
 }
 
 /// Changes the voters to `ids`, and asserts that the change completes.
-fn changed(cluster: &mut Cluster, leader: u64, ids: impl IntoIterator<Item = u64>) {
+fn change_voters(cluster: &mut Cluster, leader: u64, ids: impl IntoIterator<Item = u64>) {
     let change = cluster.change_to(leader, voters(ids));
     cluster.run(timing().heartbeat * 8);
     assert!(cluster.is_completed(leader, change));
@@ -34,14 +34,14 @@ fn changed(cluster: &mut Cluster, leader: u64, ids: impl IntoIterator<Item = u64
 
 /// The cluster grows and shrinks by several members at a time, with writes in between.
 #[test]
-fn one_grows_to_five_and_back() {
+fn cluster_grows_to_five_voters_and_shrinks_to_one() {
     for window in [1, 4, 1024] {
         let mut cluster = windowed(1, window);
         (2..=5).for_each(|id| cluster.join(id));
         cluster.elect(1);
         for ids in [&[1, 2, 3][..], &[1, 2, 3, 4, 5], &[1, 3, 5], &[1]] {
             cluster.write(1);
-            changed(&mut cluster, 1, ids.iter().copied());
+            change_voters(&mut cluster, 1, ids.iter().copied());
             assert_eq!(cluster.voters(1), ids);
             let before = cluster.commit(1);
             cluster.write(1);
@@ -53,7 +53,7 @@ fn one_grows_to_five_and_back() {
 /// frankenpaxos horizontal/Leader.scala:784: neither client commands nor filler no-ops are proposed in a slot whose configuration is not
 /// known yet.
 #[test]
-fn nothing_is_proposed_beyond_the_window() {
+fn proposals_beyond_window_are_queued() {
     let mut cluster = windowed(3, 4);
     cluster.elect(1);
     let chosen = cluster.commit(1);
@@ -65,7 +65,7 @@ fn nothing_is_proposed_beyond_the_window() {
         .collect();
     // A rejected proposal could be overtaken by the next proposal of the same member.
     assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Accepted(_))));
-    assert!(!cluster.engine(1).takes_proposals(), "the node keeps what comes now");
+    assert!(!cluster.engine(1).takes_proposals(), "the node queues further proposals");
     assert_eq!(cluster.last(1), chosen + 4);
     cluster.settle();
     assert!(cluster.engine(1).takes_proposals());
@@ -75,7 +75,7 @@ fn nothing_is_proposed_beyond_the_window() {
 /// Lamport, Malkhi, Zhou 2009: the old voters decide the slots before the change takes effect, whatever the new voters accept. The new
 /// voters decide the later slots.
 #[test]
-fn old_voters_decide_below_and_new_ones_above() {
+fn change_moves_quorum_to_new_voters_after_window() {
     let mut cluster = with_learners(8);
     let change = cluster.change_to(1, voters([1, 4, 5]));
     cluster.settle();
@@ -96,7 +96,7 @@ fn old_voters_decide_below_and_new_ones_above() {
 
 /// While a change waits to take effect, the new voters alone cannot get a slot of the old voters chosen.
 #[test]
-fn a_change_is_not_in_force_before_its_slot() {
+fn change_before_effective_slot_needs_old_voters() {
     let mut cluster = with_learners(8);
     cluster.change_to(1, voters([1, 4, 5]));
     let slot = cluster.last(1);
@@ -115,7 +115,7 @@ fn a_change_is_not_in_force_before_its_slot() {
 /// Chosen values must stay and the cluster must make progress, whichever member leads next.
 #[test]
 #[ignore = "takes long"]
-fn two_of_three_are_replaced_and_the_leader_dies_at_any_moment() {
+fn voter_replacement_with_leader_crash_at_any_step_recovers() {
     for window in [1, 3, 10] {
         for moment in 0..40 {
             let mut cluster = windowed(3, window);
@@ -146,7 +146,7 @@ fn two_of_three_are_replaced_and_the_leader_dies_at_any_moment() {
 
 /// Only the new voters can report a value that an earlier leader got chosen in their slots, so the leader runs phase 1 with them.
 #[test]
-fn new_voters_are_asked_before_a_slot_of_theirs_is_used() {
+fn new_voters_are_sent_prepare_at_current_ballot() {
     let mut cluster = with_learners(4);
     cluster.change_to(1, voters([1, 4, 5]));
     let prepares = |cluster: &mut Cluster| {
@@ -167,23 +167,27 @@ fn new_voters_are_asked_before_a_slot_of_theirs_is_used() {
 }
 
 #[test]
-fn a_leader_that_is_removed_sees_it_through_and_hands_over() {
+fn removed_leader_completes_change_and_transfers_leadership() {
     let mut cluster = windowed(3, 16);
     cluster.elect(1);
     cluster.write(1);
-    changed(&mut cluster, 1, [2, 3]);
+    change_voters(&mut cluster, 1, [2, 3]);
     cluster.run(timing().heartbeat * 4);
     let leader = cluster.leader().expect("another leads");
     assert!(leader != 1 && cluster.role(1) == Role::Learner);
     let round = cluster.round(leader);
     cluster.run(timing().election_timeout_max * 4);
-    assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), round), "and is not disturbed");
+    assert_eq!(
+        (cluster.leader(), cluster.round(leader)),
+        (Some(leader), round),
+        "the removed member does not disrupt the leader"
+    );
 }
 
 /// Values below the change may be only on the disks of the removed voters, and the commit index is mostly in memory. The removed voters
 /// may be shut down as soon as the change is complete, and the new voters may crash.
 #[test]
-fn once_a_change_is_done_the_new_voters_need_no_removed_one() {
+fn completed_change_survives_loss_of_removed_voters() {
     let mut cluster = windowed(1, 8);
     (2..=4).for_each(|id| cluster.join(id));
     cluster.elect(1);
@@ -201,7 +205,7 @@ fn once_a_change_is_done_the_new_voters_need_no_removed_one() {
 /// A later leader may still adopt a value that a crashed leader left. If that value is a membership, a later membership would record the
 /// wrong previous voters. So a membership waits until all lower slots are chosen, and later proposals queue behind it.
 #[test]
-fn a_membership_waits_until_all_below_it_is_chosen() {
+fn membership_waits_until_lower_slots_are_chosen() {
     let mut cluster = windowed(3, 16);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
@@ -214,7 +218,7 @@ fn a_membership_waits_until_all_below_it_is_chosen() {
     cluster.restart(1);
     assert!(
         cluster.held(1, slot).is_none() && cluster.held(3, slot).is_some(),
-        "only node 3 has heard of it"
+        "only node 3 holds the membership"
     );
 
     cluster.begin_ballot(2);
@@ -225,7 +229,7 @@ fn a_membership_waits_until_all_below_it_is_chosen() {
     assert_eq!((cluster.role(2), cluster.last(2)), (Role::Leader, slot), "it holds a no-op, undecided");
     let change = cluster.change_to(2, voters([2, 3]));
     cluster.propose(2);
-    assert_eq!(cluster.last(2), slot, "neither goes further up yet");
+    assert_eq!(cluster.last(2), slot, "neither the membership nor the command is proposed yet");
     cluster.run(timing().heartbeat * 8);
     assert_eq!(slot_of_membership(&cluster, 2), slot + 1);
     assert_eq!(cluster.outcomes(2, change)[1..], [Outcome::Completed]);
@@ -234,7 +238,7 @@ fn a_membership_waits_until_all_below_it_is_chosen() {
 
 /// A leader neither starts nor completes another change until the new voters have persisted what the old voters decided.
 #[test]
-fn a_successor_sees_a_change_through_before_it_says_that_it_is_done() {
+fn repeated_change_completes_only_once_new_voters_persist_commit() {
     let mut cluster = windowed(3, 4);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
@@ -256,7 +260,7 @@ fn a_successor_sees_a_change_through_before_it_says_that_it_is_done() {
 /// The only remaining voter lacks the entry that makes it a voter. The removed member has no vote either, so without an exchange of commit
 /// indices neither member would start an election.
 #[test]
-fn a_sole_voter_that_does_not_know_it_asks_around() {
+fn sole_voter_unaware_of_promotion_catches_up_and_leads() {
     let mut cluster = windowed(1, 4);
     cluster.join(2);
     cluster.elect(1);
@@ -281,7 +285,7 @@ fn a_sole_voter_that_does_not_know_it_asks_around() {
 
 /// A learner that is removed by a change must be sent the end of the change. Otherwise it considers the change in progress for ever.
 #[test]
-fn a_learner_that_goes_by_a_change_hears_of_its_end() {
+fn learner_removed_by_change_learns_of_completion() {
     let mut cluster = windowed(3, 8);
     cluster.join(4);
     cluster.elect(1);
@@ -291,14 +295,17 @@ fn a_learner_that_goes_by_a_change_hears_of_its_end() {
     cluster.hung.insert(2);
     cluster.change_to(1, voters([1, 2]));
     cluster.run(timing().heartbeat * 4);
-    assert!(cluster.engine(4).membership().is_joint(), "it knows of the change");
+    assert!(cluster.engine(4).membership().is_joint(), "the learner knows of the change");
     cluster.hung.clear();
     cluster.run(timing().heartbeat * 4);
-    assert!(cluster.engine(4).membership().has_same_members(&voters([1, 2])), "and of its end");
+    assert!(
+        cluster.engine(4).membership().has_same_members(&voters([1, 2])),
+        "the learner knows that the change is complete"
+    );
 }
 
 #[test]
-fn quorums_that_would_miss_each_other_are_refused() {
+fn change_with_non_intersecting_quorums_is_rejected() {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(2)).phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.join(4);
@@ -310,7 +317,7 @@ fn quorums_that_would_miss_each_other_are_refused() {
 /// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect records both memberships, and the slot at
 /// which the new membership takes effect.
 #[test]
-fn a_snapshot_between_a_change_and_its_effect_knows_both() {
+fn snapshot_during_pending_change_keeps_both_memberships() {
     let mut cluster = windowed(3, 4);
     let both = voters([3, 4]).with_effect_from([1, 2, 3].map(NodeId), Index(11)).expect("a few");
     cluster.receive_snapshot((2, 3), 8, ballot(1, 2), &both);
@@ -329,7 +336,7 @@ fn a_snapshot_between_a_change_and_its_effect_knows_both() {
 
 /// A read that began under the old voters is not confirmed by the new voters' responses to messages sent before the change took effect.
 #[test]
-fn reads_begin_anew_when_others_decide() {
+fn read_confirmation_restarts_when_voters_change() {
     let mut cluster = with_learners(2);
     cluster.change_to(1, voters([1, 4, 5]));
     cluster.read(1, 1);
@@ -345,7 +352,7 @@ fn reads_begin_anew_when_others_decide() {
         cluster.turn();
         cluster.pass(Duration::from_millis(10));
     }
-    let answer = cluster.answer(1, 1).expect("it is answered").expect("by this leader");
+    let answer = cluster.answer(1, 1).expect("the read completes").expect("the read succeeds");
     assert!(answer > slot_of_membership(&cluster, 1), "{answer}: at an index that the new voters confirmed");
     assert!(answer > began);
 }

@@ -2,7 +2,7 @@
 
 use consensus_api::{Engine, Membership, NodeId, Role, StoreId};
 
-use crate::multi::{Ballots, Cluster, is_prepare, is_promise, voters};
+use crate::multi::{Cluster, ClusterExt, is_prepare, is_promise, voters};
 
 /// Returns 5 voters, with `store` recorded as the disk of node 3.
 fn with_disk_of_third(store: u128) -> Membership {
@@ -12,7 +12,7 @@ fn with_disk_of_third(store: u128) -> Membership {
 /// During phase 1, a snapshot from a lower ballot shows that a member that has promised now has a different disk. No report covers what
 /// the new disk accepts below the promised ballot, so the member has to promise again.
 #[test]
-fn a_proposer_lacks_the_promise_of_a_disk_that_was_replaced() {
+fn promise_of_replaced_disk_is_discarded() {
     let mut cluster = Cluster::founded(with_disk_of_third(7), 1);
     let ballot = cluster.begin_ballot(5);
     let prepares = cluster.take(is_prepare);

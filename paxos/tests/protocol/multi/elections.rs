@@ -5,13 +5,13 @@ use std::time::Duration;
 use consensus_api::{Role, Setup, StartError};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
-use crate::multi::{Ballots, Cluster, PREPARE, ballot, is_prepare, timing, voters};
+use crate::multi::{Cluster, ClusterExt, PREPARE, ballot, is_prepare, timing, voters};
 
 const LONG: Duration = Duration::from_secs(20);
 
 /// caspaxos-kv PR #11 treated equal ballots as higher. Here a ballot includes its owner's node id, so two ballots are never equal.
 #[test]
-fn of_two_candidates_in_one_round_one_wins() {
+fn two_candidates_in_same_round_elect_higher_node_id() {
     let mut cluster = Cluster::new(3);
     cluster.campaign(1);
     cluster.fire(3);
@@ -26,7 +26,7 @@ fn of_two_candidates_in_one_round_one_wins() {
 /// Lamport 2001, section 2.4: two proposers may duel for ever. A random timeout after each defeat ends the duel. phxpaxos also waits;
 /// frankenpaxos retries at once.
 #[test]
-fn duelling_candidates_come_to_an_end() {
+fn duelling_candidates_elect_leader() {
     let mut slow = 0;
     for seed in 0..200 {
         let mut cluster = Cluster::founded(voters(1..=3), seed);
@@ -43,7 +43,7 @@ fn duelling_candidates_come_to_an_end() {
 
 /// A leader must not raise its ballot when a follower has promised a higher ballot, because that skips phase 1 (trex `TrexNode`).
 #[test]
-fn a_leader_that_meets_a_higher_ballot_steps_down_and_begins_anew() {
+fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
     let mut cluster = Cluster::led(3);
     cluster.inject(3, 2, ballot(9, 3), PREPARE, &[]);
     cluster.write(1);
@@ -56,7 +56,7 @@ fn a_leader_that_meets_a_higher_ballot_steps_down_and_begins_anew() {
 
 /// omnipaxos #1: ballots that spread by gossip depose healthy leaders. Nodes 1 and 3 reach node 2, but not each other.
 #[test]
-fn in_a_chain_the_leader_at_its_end_stays_and_the_other_end_keeps_up() {
+fn chain_topology_keeps_leader_and_far_end_catches_up() {
     let mut cluster = Cluster::led(3);
     let carries = |from: u64, to: u64| from.abs_diff(to) != 2;
     for _ in 0..10 {
@@ -69,7 +69,7 @@ fn in_a_chain_the_leader_at_its_end_stays_and_the_other_end_keeps_up() {
 
 /// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it reconnects.
 #[test]
-fn an_isolated_member_disturbs_no_leader_when_it_returns() {
+fn isolated_member_reconnecting_does_not_depose_leader() {
     let mut cluster = Cluster::led(3);
     cluster.run_without(LONG, &[3]);
     assert_eq!(cluster.role(3), Role::Candidate);
@@ -79,26 +79,26 @@ fn an_isolated_member_disturbs_no_leader_when_it_returns() {
 
 /// frankenpaxos #20 and others: quorum sizes that may not intersect are rejected at startup.
 #[test]
-fn quorums_that_may_miss_each_other_are_refused() {
+fn startup_with_non_intersecting_quorums_fails() {
     for members in 1..=7_usize {
         let cluster = Cluster::new(members as u64);
         for (first, second) in (0..=8).flat_map(|first| (0..=8).map(move |second| (first, second))) {
             let options =
                 MultiPaxosConfig::default().phase_1_quorum(Some(first)).phase_2_quorum(Some(second));
             let started = cluster.recover(Setup { options, ..cluster.setup(1) });
-            let meet = (1..=members).contains(&first) && (1..=members).contains(&second);
-            let meet = meet && first + second > members;
-            assert_eq!(started.is_ok(), meet, "{first} and {second} of {members}");
+            let intersect = (1..=members).contains(&first) && (1..=members).contains(&second);
+            let intersect = intersect && first + second > members;
+            assert_eq!(started.is_ok(), intersect, "{first} and {second} of {members}");
             let named =
                 matches!(started, Err(StartError::Options { field, .. }) if field.ends_with("_quorum"));
-            assert_eq!(named, !meet);
+            assert_eq!(named, !intersect);
         }
     }
 }
 
 /// Howard, Malkhi, Spiegelman 2016: a smaller phase 2 quorum needs a larger phase 1 quorum.
 #[test]
-fn flexible_quorums_choose_with_two_of_five_and_elect_with_four() {
+fn flexible_quorums_commit_with_two_of_five_and_elect_with_four() {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=5), options, 1);
     cluster.elect(1);
@@ -114,7 +114,7 @@ fn flexible_quorums_choose_with_two_of_five_and_elect_with_four() {
 
 /// A node id is not a position in a list.
 #[test]
-fn node_numbers_may_be_far_apart() {
+fn cluster_with_sparse_node_ids_commits() {
     let mut cluster = Cluster::founded(voters([1, 2, 1 << 40]), 1);
     cluster.elect(1 << 40);
     cluster.write_many(1 << 40, 3);
@@ -123,7 +123,7 @@ fn node_numbers_may_be_far_apart() {
 
 /// A single member is a quorum, and leads as soon as its own promise is durable.
 #[test]
-fn a_single_member_leads_by_its_own_promise() {
+fn single_member_leads_once_own_promise_is_durable() {
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
     assert_eq!(cluster.role(1), Role::Candidate, "its promise is not durable");

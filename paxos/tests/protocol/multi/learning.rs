@@ -4,12 +4,12 @@ use consensus_api::Index;
 use quorate_paxos::Body;
 
 use crate::multi::{
-    Ballots, Cluster, Packet, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
+    Cluster, ClusterExt, Packet, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
 };
 
 /// A follower requests the entries that it missed, and receives them in several frames.
 #[test]
-fn a_follower_that_was_away_asks_for_what_it_missed() {
+fn restarted_follower_requests_missed_entries() {
     let mut cluster = Cluster::new(3);
     cluster.limits.frame_bytes_max = 300;
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
@@ -24,7 +24,7 @@ fn a_follower_that_was_away_asks_for_what_it_missed() {
 
 /// Members catch up from each other even without a leader.
 #[test]
-fn chosen_values_spread_without_a_leader() {
+fn lagging_member_without_leader_catches_up() {
     let mut cluster = Cluster::led(5);
     cluster.write_without(1, 5, &[4, 5]);
     cluster.run_without(timing().heartbeat * 2, &[4, 5]);
@@ -39,7 +39,7 @@ fn chosen_values_spread_without_a_leader() {
 /// A learner waits for its leader's entries only while that leader is active. Otherwise a sole voter that does not yet know of its vote
 /// would wait for ever.
 #[test]
-fn a_learner_does_not_wait_for_a_leader_that_is_gone() {
+fn learner_with_crashed_leader_catches_up_from_follower() {
     let mut cluster = Cluster::new(3);
     cluster.join(4);
     cluster.elect(1);
@@ -56,7 +56,7 @@ fn a_learner_does_not_wait_for_a_leader_that_is_gone() {
 
 /// The source of a catch-up may lose its commit index in a crash. The lagging member then asks other members.
 #[test]
-fn a_teacher_that_forgot_is_replaced() {
+fn catch_up_source_losing_commit_index_is_replaced() {
     let mut cluster = Cluster::led(3);
     cluster.write_without(1, 9, &[3]);
     cluster.run_without(timing().heartbeat * 2, &[3]);
@@ -70,7 +70,7 @@ fn a_teacher_that_forgot_is_replaced() {
 
 /// A follower does not request entries that are in flight. It requests them only if they are still missing at the next heartbeat.
 #[test]
-fn an_announcement_that_overtakes_the_entries_causes_no_question() {
+fn commit_overtaking_entries_causes_no_catch_up_request() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     let late = cluster.take(|packet| is_accept(packet) && packet.to == 3);
@@ -83,15 +83,15 @@ fn an_announcement_that_overtakes_the_entries_causes_no_question() {
 
 /// Chosen entries of a higher ballot prove to a leader that it has been replaced.
 #[test]
-fn a_proposer_that_learns_from_a_higher_ballot_knows_that_it_was_succeeded() {
+fn leader_learning_entries_of_higher_ballot_steps_down() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.drop_all();
     cluster.elect_without(2, &[1]);
     cluster.write_without(2, 1, &[1]);
     cluster.inject(1, 2, cluster.engine(1).promised(), Body::Ask { from: Index(2) }, &[]);
-    let lesson = cluster.take(is_learn).remove(0);
-    cluster.deliver(&lesson);
+    let learn = cluster.take(is_learn).remove(0);
+    cluster.deliver(&learn);
     assert_ne!(cluster.leader(), Some(1));
     assert_eq!(cluster.engine(1).promised(), cluster.engine(2).promised());
     assert_eq!((cluster.commit(1), cluster.shape(1).as_str()), (3, "nnC"));
@@ -100,7 +100,7 @@ fn a_proposer_that_learns_from_a_higher_ballot_knows_that_it_was_succeeded() {
 /// The commit index is kept in memory. If all members that knew it have crashed, a leader that received it must not wait for the entries
 /// for ever. A new phase 1 finds the accepted values.
 #[test]
-fn what_everyone_forgot_to_be_chosen_is_found_again_by_a_new_ballot() {
+fn commit_index_lost_by_all_is_recovered_by_new_ballot() {
     let mut cluster = Cluster::led(3);
     cluster.write_without(1, 3, &[3]);
     assert_eq!((cluster.commit(1), cluster.commit(3)), (4, 1));
@@ -125,7 +125,7 @@ fn what_everyone_forgot_to_be_chosen_is_found_again_by_a_new_ballot() {
 /// A leader does not send a slot that its follower reports as chosen. If that follower crashes and no other member knows that the slot is
 /// chosen, the current ballot would wait for ever, although it proposed the value itself. The next ballot finds the value again.
 #[test]
-fn what_a_follower_forgot_to_be_chosen_is_proposed_to_it_again() {
+fn commit_index_lost_by_follower_causes_new_proposal() {
     let mut cluster = Cluster::new(3);
     cluster.elect(3);
     cluster.propose(3);
@@ -133,14 +133,14 @@ fn what_a_follower_forgot_to_be_chosen_is_proposed_to_it_again() {
     cluster.deliver_only(is_accepted);
     cluster.drop_all();
     cluster.inject(2, 3, cluster.engine(3).promised(), Body::Ask { from: Index(2) }, &[]);
-    let lesson = cluster.take(is_learn).remove(0);
+    let learn = cluster.take(is_learn).remove(0);
     cluster.crash(3);
 
     cluster.begin_ballot(1);
     cluster.deliver_only(is_prepare);
     cluster.complete_writes(2);
     cluster.deliver_only(is_promise);
-    cluster.deliver(&lesson);
+    cluster.deliver(&learn);
     for _ in 0..4 {
         cluster.complete_all_writes();
         cluster.deliver_only(|packet| !is_ask(packet));
@@ -152,7 +152,7 @@ fn what_a_follower_forgot_to_be_chosen_is_proposed_to_it_again() {
     );
     cluster.drop_all();
     cluster.restart(2);
-    assert_eq!(cluster.commit(2), 0, "it has forgotten");
+    assert_eq!(cluster.commit(2), 0, "the commit index is lost in the crash");
     cluster.run(timing().election_timeout_max * 6);
     assert_eq!(cluster.commit(1), cluster.last(1));
 }

@@ -8,24 +8,25 @@ use quorate_paxos::Body;
 use testkit::protocol::laws::Subject as _;
 
 use crate::multi::{
-    Ballots, Cluster, OfMultiPaxos, Packet, ballot, is_order, is_promise, sizes, timing, voters,
+    Cluster, ClusterExt, MultiPaxosSubject, Packet, ballot, is_promise, is_take_over, sizes, timing, voters,
 };
 
 /// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received responses from all voters.
 fn leased() -> Cluster {
-    let mut cluster = Cluster::with_options(voters(1..=3), OfMultiPaxos::with_leases(100_000), 1);
+    let mut cluster = Cluster::with_options(voters(1..=3), MultiPaxosSubject::with_leases(100_000), 1);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
     cluster
 }
 
+/// Returns a `Prepare` that follows a leadership transfer from ballot `after`.
 fn prepare(after: Generation) -> Body {
     Body::Prepare { from: Index(1), after, sizes: sizes(1024) }
 }
 
 /// A member that granted a lease promises nothing to others, and refuses pre-votes, until the lease has expired.
 #[test]
-fn a_voter_that_granted_a_lease_promises_nothing_to_others() {
+fn lease_grantor_promises_nothing_to_other_proposers() {
     let mut cluster = leased();
     cluster.fire(1);
     cluster.settle();
@@ -35,13 +36,13 @@ fn a_voter_that_granted_a_lease_promises_nothing_to_others() {
     assert_eq!(cluster.engine(2).promised(), ballot(1, 1));
     cluster.advance(2, timing().election_timeout_min);
     cluster.inject(3, 2, ballot(9, 3), prepare(Generation::ZERO), &[]);
-    assert_eq!(cluster.engine(2).promised(), ballot(9, 3), "it has run out");
+    assert_eq!(cluster.engine(2).promised(), ballot(9, 3), "the lease has expired");
 }
 
 /// yugabyte #16: a restart must not forget a grant. The member does not know what it granted before, so it promises nothing for the
 /// duration of a grant, even during a leadership transfer.
 #[test]
-fn a_member_that_restarts_keeps_what_it_granted() {
+fn lease_grant_survives_restart() {
     let mut cluster = leased();
     cluster.restart(2);
     for after in [Generation::ZERO, ballot(1, 1)] {
@@ -56,7 +57,7 @@ fn a_member_that_restarts_keeps_what_it_granted() {
 
 /// A leader that transfers leadership gives up its lease, and the grants for its ballot do not delay its successor.
 #[test]
-fn a_leader_that_hands_over_renounces_its_lease() {
+fn leadership_transfer_ends_lease() {
     let mut cluster = leased();
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
     cluster.transfer(1, Some(3));
@@ -65,16 +66,16 @@ fn a_leader_that_hands_over_renounces_its_lease() {
     assert_eq!((cluster.leader(), cluster.round(3)), (Some(3), 2));
     cluster.transfer(3, Some(2));
     cluster.settle();
-    assert_eq!((cluster.leader(), cluster.round(2)), (Some(2), 3), "and at once to the next");
+    assert_eq!((cluster.leader(), cluster.round(2)), (Some(2), 3), "a second transfer is not delayed either");
 }
 
 /// The ballot of a leadership transfer arrives late, after another leader was elected. The ballot does not end that leader's lease, even
 /// though it is higher.
 #[test]
-fn a_hand_over_ends_only_the_lease_of_its_own_ballot() {
+fn late_transfer_does_not_end_lease_of_other_ballot() {
     let mut cluster = leased();
     cluster.transfer(1, Some(3));
-    cluster.deliver_only(is_order);
+    cluster.deliver_only(is_take_over);
     cluster.complete_writes(3);
     assert_eq!(cluster.engine(3).promised(), ballot(2, 3));
     let late = cluster.take(|packet| packet.from == 3);
@@ -103,8 +104,8 @@ fn announced(packet: &Packet) -> Option<Index> {
 
 /// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once, and node 2 as soon as it has accepted all slots
 /// of the old voters. After the membership entry, node 4 receives only the packets that `reaches_4` allows.
-fn replaced_unawares(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
-    let options = OfMultiPaxos::with_leases(1000).window_entries_max(8);
+fn with_unaware_removed_voters(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
+    let options = MultiPaxosSubject::with_leases(1000).window_entries_max(8);
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.join(4);
     cluster.join(5);
@@ -135,7 +136,7 @@ fn replaced_unawares(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
 }
 
 /// Partitions node 1, lets any new leader write, and asserts that node 1 serves no stale lease read.
-fn read_while_others_go_on(cluster: &mut Cluster) {
+fn assert_no_stale_lease_reads(cluster: &mut Cluster) {
     for read in 0..90 {
         cluster.pass(Duration::from_millis(10));
         cluster.settle_without(&[1]);
@@ -152,8 +153,8 @@ fn read_while_others_go_on(cluster: &mut Cluster) {
 /// Voters that missed their removal elect a leader among themselves. That leader's first messages must not end the lease that the new voters
 /// granted, because they have not promised its ballot.
 #[test]
-fn who_is_elected_by_removed_voters_ends_no_lease() {
-    let mut cluster = replaced_unawares(|_| true);
+fn election_by_removed_voters_does_not_end_lease() {
+    let mut cluster = with_unaware_removed_voters(|_| true);
     // Partition nodes 2 and 3 from the rest until node 3 is about to start an election.
     let mut waited = 0;
     while waited < 55 || cluster.engine(3).deadline() > cluster.member(3).now + Duration::from_millis(20) {
@@ -161,15 +162,15 @@ fn who_is_elected_by_removed_voters_ends_no_lease() {
         cluster.settle_where(|from, to| (from == 2 || from == 3) == (to == 2 || to == 3));
         waited += 1;
     }
-    read_while_others_go_on(&mut cluster);
+    assert_no_stale_lease_reads(&mut cluster);
 }
 
 /// A lagging new voter receives a snapshot of values that removed voters chose. The voter installs the state, but does not promise the
 /// snapshot's ballot while its lease grant is valid.
 #[test]
-fn a_snapshot_of_removed_voters_ends_no_lease() {
+fn snapshot_from_removed_voters_does_not_end_lease() {
     let is_heartbeat = |packet: &Packet| matches!(packet.message.body, Body::Heartbeat(_));
-    let mut cluster = replaced_unawares(is_heartbeat);
+    let mut cluster = with_unaware_removed_voters(is_heartbeat);
     // Nodes 1 and 4 granted the lease. Node 5 is cut off until it is about to send pre-votes.
     let mut waited = 0;
     while waited < 200 || cluster.engine(5).deadline() > cluster.member(5).now + Duration::from_millis(20) {
@@ -193,13 +194,13 @@ fn a_snapshot_of_removed_voters_ends_no_lease() {
     cluster.snapshot(3, 0);
     cluster.carry_snapshot(3, 4);
     assert_eq!(cluster.commit(4), cluster.commit(3));
-    read_while_others_go_on(&mut cluster);
+    assert_no_stale_lease_reads(&mut cluster);
 }
 
 /// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from then on.
 #[test]
-fn a_sole_voter_that_restarts_keeps_what_it_granted() {
-    let options = OfMultiPaxos::with_leases(1000).window_entries_max(8);
+fn lease_grant_of_sole_voter_survives_restart() {
+    let options = MultiPaxosSubject::with_leases(1000).window_entries_max(8);
     let mut cluster = Cluster::with_options(voters([1, 2]), options, 1);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
@@ -217,5 +218,5 @@ fn a_sole_voter_that_restarts_keeps_what_it_granted() {
     }
     cluster.drop_all();
     cluster.restart(2);
-    read_while_others_go_on(&mut cluster);
+    assert_no_stale_lease_reads(&mut cluster);
 }

@@ -8,8 +8,8 @@ mod changes;
 mod disks;
 mod elections;
 /// The tests that all leader-based engines share.
-mod laws {
-    testkit::laws_of_leaders!(crate::multi::OfMultiPaxos);
+mod leader_properties {
+    testkit::laws_of_leaders!(crate::multi::MultiPaxosSubject);
 }
 mod learning;
 mod leases;
@@ -33,9 +33,9 @@ pub(crate) type Cluster = testkit::protocol::Cluster<MultiPaxos>;
 pub(crate) type Packet = testkit::protocol::Packet<Message>;
 
 /// Adapts Multi-Paxos to the tests that all leader-based engines share.
-pub(crate) struct OfMultiPaxos;
+pub(crate) struct MultiPaxosSubject;
 
-impl Subject for OfMultiPaxos {
+impl Subject for MultiPaxosSubject {
     type Engine = MultiPaxos;
 
     fn with_leases(drift_ppm_max: u32) -> MultiPaxosConfig {
@@ -78,14 +78,14 @@ pub(crate) const PREPARE: Body =
     Body::Prepare { from: Index(1), after: Generation::ZERO, sizes: sizes(1024) };
 
 /// Extension methods of the test cluster for Multi-Paxos.
-pub(crate) trait Ballots {
+pub(crate) trait ClusterExt {
     /// Makes node `id` win the pre-vote and persist its own promise, so that its `Prepare` messages are in flight. Returns the ballot.
     fn begin_ballot(&mut self, id: u64) -> Generation;
     /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);
 }
 
-impl Ballots for Cluster {
+impl ClusterExt for Cluster {
     fn begin_ballot(&mut self, id: u64) -> Generation {
         self.campaign(id);
         self.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
@@ -102,10 +102,10 @@ impl Ballots for Cluster {
     }
 }
 
-kinds_of_packets! {
+packet_predicates! {
     is_accept: Body::Accept(_),
     is_ask: Body::Ask { .. },
-    is_order: Body::TakeOver,
+    is_take_over: Body::TakeOver,
     is_range: Body::AcceptNoops { .. },
     is_accepted: Body::Accepted { .. },
     is_prepare: Body::Prepare { .. },

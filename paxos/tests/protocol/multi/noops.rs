@@ -5,12 +5,12 @@ use consensus_api::{Entry, EntryKind, FlowLimits, Index, Message as _, ReadRound
 use quorate_paxos::{Body, NOOPS_MAX};
 
 use crate::multi::{
-    Ballots, Cluster, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_range, leader_info,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_range, leader_info,
     log_of, sizes, timing, value, windowed,
 };
 
 /// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots` of node 2.
-fn left_in(window: u64, slots: impl IntoIterator<Item = u64>) -> (Cluster, Vec<Entry>) {
+fn with_values_in_slots(window: u64, slots: impl IntoIterator<Item = u64>) -> (Cluster, Vec<Entry>) {
     let mut cluster = windowed(3, window);
     let left: Vec<Entry> = slots.into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
     cluster.add(2, log_of(&left));
@@ -51,8 +51,8 @@ fn slots(proposed: &[Packet]) -> Vec<(u64, u64, bool)> {
 
 /// The widest hole that the default window allows. As entries, it would take 73,957 bytes.
 #[test]
-fn a_hole_takes_one_message_for_each_member() {
-    let (mut cluster, left) = left_in(1024, [1024]);
+fn hole_is_filled_with_one_message_per_member() {
+    let (mut cluster, left) = with_values_in_slots(1024, [1024]);
     cluster.campaign(1);
     let proposed = proposed_to_3(&mut cluster);
     assert_eq!(slots(&proposed), [(1, 1023, true), (1024, 1024, false), (1025, 1025, false)]);
@@ -68,8 +68,8 @@ fn a_hole_takes_one_message_for_each_member() {
 /// would take as many messages and 7.2 MB.
 #[test]
 #[ignore = "takes long"]
-fn a_message_speaks_of_no_more_slots_than_a_frame_holds_entries() {
-    let (mut cluster, _) = left_in(100_000, [100_000]);
+fn noop_range_is_limited_to_entries_per_frame() {
+    let (mut cluster, _) = with_values_in_slots(100_000, [100_000]);
     cluster.campaign(1);
     let proposed = proposed_to_3(&mut cluster);
     let (ranges, entries): (Vec<_>, Vec<_>) = proposed.iter().partition(|packet| is_range(packet));
@@ -83,7 +83,7 @@ fn a_message_speaks_of_no_more_slots_than_a_frame_holds_entries() {
 /// A leader proposes at most a window above the commit index. So no hole is as wide as the window, however much the leader proposed, and
 /// whatever was lost.
 #[test]
-fn no_hole_is_as_wide_as_the_window() {
+fn widest_hole_is_narrower_than_window() {
     let mut cluster = windowed(3, 100);
     cluster.limits =
         FlowLimits { inflight_frames_max: 1000, inflight_bytes_max: 1 << 20, frame_bytes_max: 1 };
@@ -106,8 +106,8 @@ fn no_hole_is_as_wide_as_the_window() {
 }
 
 #[test]
-fn values_between_two_holes_are_kept() {
-    let (mut cluster, left) = left_in(1024, [100, 200]);
+fn values_between_holes_are_kept() {
+    let (mut cluster, left) = with_values_in_slots(1024, [100, 200]);
     cluster.campaign(1);
     cluster.settle_without(&[3]);
     assert_eq!(cluster.commit(1), 201);
@@ -126,17 +126,17 @@ fn values_between_two_holes_are_kept() {
 
 /// Short runs of no-ops are sent with the neighbouring entries, because separate ranges would need more messages.
 #[test]
-fn short_holes_make_no_messages_of_their_own() {
-    let (mut cluster, _) = left_in(1024, [10, 73, 138]);
+fn short_holes_are_sent_as_entries() {
+    let (mut cluster, _) = with_values_in_slots(1024, [10, 73, 138]);
     cluster.campaign(1);
     let proposed = proposed_to_3(&mut cluster);
     let ranges: Vec<_> = slots(&proposed).into_iter().filter(|(.., is_range)| *is_range).collect();
-    assert_eq!(ranges, [(74, 137, true)], "64 of them do, 63 do not");
+    assert_eq!(ranges, [(74, 137, true)], "only a run of at least 64 no-ops is sent as a range");
 }
 
 /// The no-ops that fill the window after a change of voters are sent as a range.
 #[test]
-fn the_window_behind_a_change_takes_one_message_for_each_member() {
+fn window_after_change_is_filled_with_noop_range() {
     let mut cluster = windowed(3, 1024);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);
@@ -155,8 +155,8 @@ fn the_window_behind_a_change_takes_one_message_for_each_member() {
 
 /// A lost range is retransmitted, without the slots that the receiver has learnt meanwhile.
 #[test]
-fn a_lost_range_is_sent_again() {
-    let (mut cluster, _) = left_in(1024, [500]);
+fn lost_noop_range_is_retransmitted() {
+    let (mut cluster, _) = with_values_in_slots(1024, [500]);
     cluster.campaign(1);
     while cluster.take(|packet| is_range(packet) && packet.to == 3).is_empty() {
         cluster.turn_where(|packet| !is_prepare(packet) || packet.to == 2);
@@ -175,7 +175,7 @@ fn range(first: u64, last: u64) -> Body {
 /// A range behaves like one no-op per slot. It overwrites values of earlier ballots, is acknowledged only once it is durable, and is
 /// rejected below the promise.
 #[test]
-fn a_range_is_accepted_slot_by_slot() {
+fn noop_range_is_accepted_slot_by_slot() {
     let mut cluster = windowed(3, 100_000);
     let old: Vec<Entry> = [5, 8].into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
     cluster.add(1, log_of(&old));
@@ -202,7 +202,7 @@ fn a_range_is_accepted_slot_by_slot() {
 
 /// A slot that is known to be chosen is neither rewritten nor acknowledged.
 #[test]
-fn a_range_leaves_alone_what_is_chosen() {
+fn noop_range_skips_chosen_slots() {
     let mut cluster = windowed(3, 100_000);
     cluster.elect(1);
     cluster.write(1);
@@ -218,7 +218,7 @@ fn a_range_leaves_alone_what_is_chosen() {
 
 /// No correct leader sends these ranges, but a tiny message must not cause an unbounded write or stop a member.
 #[test]
-fn a_range_without_reason_is_as_good_as_lost() {
+fn invalid_noop_range_is_ignored() {
     let mut cluster = windowed(3, 100_000);
     let unsound = [(0, 5), (6, 5), (1, NOOPS_MAX + 1), (1, u64::MAX), (u64::MAX, u64::MAX)];
     for (first, last) in unsound {

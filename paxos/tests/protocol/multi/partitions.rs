@@ -9,7 +9,7 @@ use super::Cluster;
 /// old leader loses its quorum check.
 #[test]
 #[ignore = "takes long"]
-fn a_hub_that_lacks_the_newest_entries_comes_to_lead() {
+fn lagging_hub_becomes_leader_and_catches_up() {
     for (count, is_gone) in [(3, true), (5, true), (5, false)] {
         for mut cluster in Cluster::many(count) {
             cluster.elect(2);

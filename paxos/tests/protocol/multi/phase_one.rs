@@ -4,12 +4,12 @@ use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Rol
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
-    ACCEPT, Ballots, Cluster, Packet, ballot, is_accept, is_prepare, is_promise, log_of, timing, value,
+    ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_prepare, is_promise, log_of, timing, value,
     voters, windowed,
 };
 
 /// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their logs as (node, slot, ballot).
-fn left_behind(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
+fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     let entries: Vec<Entry> = logs.iter().map(|(_, slot, ballot)| cluster.placed(*slot, *ballot)).collect();
@@ -23,9 +23,9 @@ fn left_behind(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Ve
 
 /// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says the largest.
 #[test]
-fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
+fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     for order in [[2, 3], [3, 2]] {
-        let (mut cluster, entries) = left_behind(3, &[(2, 1, ballot(3, 2)), (3, 1, ballot(5, 3))]);
+        let (mut cluster, entries) = with_accepted_values(3, &[(2, 1, ballot(3, 2)), (3, 1, ballot(5, 3))]);
         cluster.begin_ballot(1);
         for _ in 0..3 {
             for id in order {
@@ -42,11 +42,11 @@ fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
 
 /// OCons PR #21 merged whole logs. The ballot in each slot counts, not which log is longer or newer.
 #[test]
-fn values_are_chosen_slot_by_slot_and_not_log_by_log() {
+fn values_are_adopted_per_slot_not_per_log() {
     let mut logs = vec![(2, 9, ballot(2, 2))];
     logs.extend((5..=8).map(|slot| (3, slot, ballot(4, 3))));
     logs.extend((5..=6).map(|slot| (2, slot, ballot(2, 2))));
-    let (mut cluster, entries) = left_behind(3, &logs);
+    let (mut cluster, entries) = with_accepted_values(3, &logs);
     cluster.elect(1);
     for (slot, entry) in [(9, 0), (5, 1), (6, 2), (7, 3), (8, 4)] {
         assert_eq!(cluster.held(1, slot).map(value), Some(value(&entries[entry])), "slot {slot}");
@@ -56,7 +56,7 @@ fn values_are_chosen_slot_by_slot_and_not_log_by_log() {
 
 /// paxi has `TODO nil gap?` here: its log would stall for ever at the hole.
 #[test]
-fn a_hole_left_by_a_lost_accept_becomes_a_no_op() {
+fn hole_from_lost_accept_is_filled_with_noop() {
     let mut cluster = Cluster::led(3);
     cluster.write(1);
     // Slot 3 reaches no acceptor; slot 4 reaches all.
@@ -80,7 +80,7 @@ fn a_hole_left_by_a_lost_accept_becomes_a_no_op() {
 
 /// paxi's acceptor omits committed and compacted slots from its report, and a new leader then overwrites them.
 #[test]
-fn what_is_chosen_and_compacted_is_reported_as_chosen_and_not_as_empty() {
+fn compacted_slots_are_reported_as_chosen_not_empty() {
     let mut cluster = Cluster::led(3);
     cluster.write_without(1, 4, &[3]);
     cluster.snapshot(2, 0);
@@ -100,7 +100,7 @@ fn what_is_chosen_and_compacted_is_reported_as_chosen_and_not_as_empty() {
 
 /// frankenpaxos: `nextSlot = maxSlot + 1` restarts at 0 if no slot is open and the whole log is compacted.
 #[test]
-fn the_first_free_slot_lies_above_all_that_is_chosen() {
+fn first_free_slot_after_compaction_is_above_commit_index() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 9);
     cluster.run(timing().heartbeat * 2);
@@ -116,7 +116,7 @@ fn the_first_free_slot_lies_above_all_that_is_chosen() {
 
 /// Values to recover lie beyond the window. While the window slides, no client gets a slot that phase 1 has not covered.
 #[test]
-fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
+fn client_proposals_wait_for_recovery_beyond_window() {
     let mut cluster = windowed(3, 2);
     let entries = [2, 5, 6, 9].map(|slot| cluster.placed(slot, ballot(1, 2)));
     cluster.add(2, log_of(&entries));
@@ -127,7 +127,7 @@ fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
         cluster.turn_where(|packet| packet.to != 3);
         cluster.propose(1); // rejected until recovery is complete
         rounds += 1;
-        assert!(rounds < 100, "it never gets there");
+        assert!(rounds < 100, "node 1 never becomes leader");
     }
     cluster.settle();
     cluster.write(1);
@@ -139,7 +139,7 @@ fn no_slot_is_free_before_all_that_was_left_is_taken_up() {
 
 /// Duplicate promises count once, and promises for another ballot do not count.
 #[test]
-fn voters_are_counted_and_not_their_answers() {
+fn duplicate_and_stale_promises_do_not_count() {
     let mut cluster = Cluster::new(5);
     let first = cluster.begin_ballot(1);
     cluster.deliver_only(|packet| is_prepare(packet) && packet.to == 2);
@@ -152,14 +152,18 @@ fn voters_are_counted_and_not_their_answers() {
     assert_eq!((cluster.role(1), cluster.last(1)), (Role::Candidate, 0));
     cluster.inject(4, 1, ballot(first.round, 4), promise.message.body, &[]);
     cluster.inject(5, 1, ballot(0, 1), promise.message.body, &[]);
-    assert_eq!((cluster.role(1), cluster.last(1)), (Role::Candidate, 0), "of other ballots");
+    assert_eq!(
+        (cluster.role(1), cluster.last(1)),
+        (Role::Candidate, 0),
+        "promises for other ballots do not count"
+    );
 }
 
 /// The new leader's own log counts and is read like the log of any other voter.
 #[test]
-fn a_value_that_only_the_new_leader_holds_is_taken_up() {
+fn value_held_only_by_new_leader_is_adopted() {
     for slow in [false, true] {
-        let (mut cluster, entries) = left_behind(2, &[(1, 2, ballot(1, 2))]);
+        let (mut cluster, entries) = with_accepted_values(2, &[(1, 2, ballot(1, 2))]);
         if slow {
             cluster.slow_readers.insert(1);
         }
@@ -178,7 +182,7 @@ fn a_value_that_only_the_new_leader_holds_is_taken_up() {
 /// restate #2478 sent the whole open log in one message. Here a report is requested frame by frame, and the leader buffers no more than
 /// the limit.
 #[test]
-fn a_long_report_comes_in_frames_of_bounded_size() {
+fn long_report_is_sent_in_bounded_frames() {
     let mut cluster = Cluster::new(3);
     let entries: Vec<Entry> = (1..=100).map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
     cluster.limits = FlowLimits { inflight_frames_max: 2, inflight_bytes_max: 1000, frame_bytes_max: 300 };
@@ -202,8 +206,8 @@ fn a_long_report_comes_in_frames_of_bounded_size() {
 
 /// A report part whose entries do not match its header was read before the log changed. The leader ignores it and asks again.
 #[test]
-fn a_report_that_is_not_what_it_says_is_as_good_as_lost() {
-    let (mut cluster, entries) = left_behind(2, &[(2, 1, ballot(3, 2))]);
+fn inconsistent_report_is_ignored_and_requested_again() {
+    let (mut cluster, entries) = with_accepted_values(2, &[(2, 1, ballot(3, 2))]);
     let mine = cluster.begin_ballot(1);
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.drop_all();
@@ -221,7 +225,7 @@ fn a_report_that_is_not_what_it_says_is_as_good_as_lost() {
 
 /// TigerBeetle PR #364, #1530: entries after a hole must not be truncated, because they may be chosen.
 #[test]
-fn what_was_accepted_behind_a_hole_is_kept() {
+fn value_accepted_after_hole_is_kept() {
     let mut cluster = Cluster::new(3);
     let (late, early) = (cluster.placed(7, ballot(1, 2)), cluster.placed(1, ballot(2, 3)));
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&late));

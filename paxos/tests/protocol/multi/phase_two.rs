@@ -3,7 +3,7 @@
 use consensus_api::{FlowLimits, Index, Outcome, ReadRound, Refusal, Role};
 use quorate_paxos::Body;
 
-use crate::multi::{ACCEPT, Ballots, Cluster, Packet, ballot, is_accept, is_accepted, timing};
+use crate::multi::{ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, timing};
 
 fn slots(packet: &Packet) -> (u64, u64) {
     if let Body::Accepted { first, last, .. } = packet.message.body { (first.0, last.0) } else { (0, 0) }
@@ -11,7 +11,7 @@ fn slots(packet: &Packet) -> (u64, u64) {
 
 /// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. Slot 4 is chosen out of order, and applied in order.
 #[test]
-fn slot_four_is_chosen_before_slot_three_and_applied_after_it() {
+fn slot_chosen_out_of_order_is_applied_in_order() {
     let mut cluster = Cluster::led(3);
     cluster.write(1);
     assert_eq!(cluster.commit(1), 2);
@@ -34,7 +34,7 @@ fn slot_four_is_chosen_before_slot_three_and_applied_after_it() {
 
 /// oxia #1239, iggy #4073: the acknowledgement of the second message was also counted for the first message.
 #[test]
-fn an_acknowledgement_speaks_of_no_slot_below_a_gap() {
+fn acknowledgement_does_not_cover_slots_below_gap() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.drop_all();
@@ -50,7 +50,7 @@ fn an_acknowledgement_speaks_of_no_slot_below_a_gap() {
 
 /// The leader's own vote is part of the quorum, and like every vote it counts only once it is durable.
 #[test]
-fn the_leaders_own_vote_counts_once_it_is_durable() {
+fn leader_vote_counts_only_once_durable() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     assert_eq!(cluster.packets.iter().filter(|packet| is_accept(packet)).count(), 2, "sent at once");
@@ -64,7 +64,7 @@ fn the_leaders_own_vote_counts_once_it_is_durable() {
 
 /// Duplicate acknowledgements and acknowledgements of another ballot do not count.
 #[test]
-fn acknowledgements_are_counted_by_member_and_by_ballot() {
+fn duplicate_and_stale_acknowledgements_do_not_count() {
     let mut cluster = Cluster::led(5);
     cluster.propose(1);
     cluster.complete_writes(1);
@@ -88,7 +88,7 @@ fn acknowledgements_are_counted_by_member_and_by_ballot() {
 
 /// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new leader's value was chosen.
 #[test]
-fn a_follower_believes_an_announcement_only_of_what_this_leader_proposed() {
+fn follower_does_not_commit_value_of_earlier_ballot() {
     let mut cluster = Cluster::led(3);
     // Node 3 alone accepts what node 1 proposes in slot 2.
     cluster.propose(1);
@@ -113,7 +113,7 @@ fn a_follower_believes_an_announcement_only_of_what_this_leader_proposed() {
 
 /// A slot that is known to be chosen is not rewritten. The proposer gets the commit index instead.
 #[test]
-fn a_proposal_in_a_chosen_slot_is_answered_with_how_far_slots_are_chosen() {
+fn accept_for_chosen_slot_returns_commit_index() {
     let mut cluster = Cluster::led(3);
     cluster.write(1);
     cluster.run(timing().heartbeat * 2);
@@ -130,14 +130,14 @@ fn a_proposal_in_a_chosen_slot_is_answered_with_how_far_slots_are_chosen() {
 
 /// The frames and bytes in flight to an unresponsive member stay within their limits, and a lost frame delays no member for long.
 #[test]
-fn what_is_on_its_way_is_bounded_and_what_is_lost_is_sent_again() {
+fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
     let mut cluster = Cluster::new(3);
     cluster.limits = FlowLimits { inflight_frames_max: 2, inflight_bytes_max: 400, frame_bytes_max: 200 };
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
     cluster.elect(1);
     cluster.propose_many(1, 20);
     let sent = cluster.take(|packet| is_accept(packet) && packet.to == 2);
-    assert_eq!(sent.len(), 2, "and the laws hold the rest");
+    assert_eq!(sent.len(), 2, "flow control holds back the rest");
     cluster.run_without(timing().heartbeat * 2, &[2]);
     assert_eq!((cluster.commit(1), cluster.commit(3)), (21, 21));
     cluster.run(timing().heartbeat * 10);
@@ -147,7 +147,7 @@ fn what_is_on_its_way_is_bounded_and_what_is_lost_is_sent_again() {
 
 /// An earlier leader's proposals may or may not be chosen. Once the new barrier is chosen, both leaders report their outcome as unknown.
 #[test]
-fn what_an_earlier_leader_left_is_given_up_once_the_barrier_is_chosen() {
+fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     let mut cluster = Cluster::led(3);
     let kept = cluster.propose(1);
     cluster.drop_all();

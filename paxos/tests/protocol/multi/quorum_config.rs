@@ -4,16 +4,16 @@
 use consensus_api::{Engine, Generation, Index, LogSummary, Setup};
 use quorate_paxos::{Body, MultiPaxos, MultiPaxosConfig};
 
-use crate::multi::{Ballots, Cluster, ballot, leader_info, sizes, timing, voters};
+use crate::multi::{Cluster, ClusterExt, ballot, leader_info, sizes, timing, voters};
 
 /// Returns a configuration with majority quorums and a window of 16 slots.
-fn usual() -> MultiPaxosConfig {
+fn default_config() -> MultiPaxosConfig {
     MultiPaxosConfig::default().window_entries_max(16)
 }
 
 /// Returns a configuration with these quorum sizes and a window of 16 slots.
 fn flexible(promises: usize, acceptances: usize) -> MultiPaxosConfig {
-    usual().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
+    default_config().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
 }
 
 fn five(options: MultiPaxosConfig) -> Cluster {
@@ -28,11 +28,11 @@ fn refusal(cluster: &Cluster, id: u64, options: MultiPaxosConfig) -> String {
 
 /// A member with a different window or different quorums grants no pre-vote and no promise, and stops on a leader's heartbeat.
 #[test]
-fn a_member_with_another_window_takes_no_part() {
+fn member_with_different_config_does_not_vote() {
     let mut other_quorums = sizes(16);
     other_quorums.quorums.phase_1 = std::num::NonZero::new(4);
     for (sizes, named) in [(sizes(8), "window_entries_max = 8"), (other_quorums, "phase_1_quorum = 4")] {
-        let mut cluster = five(usual());
+        let mut cluster = five(default_config());
         cluster.inject(2, 1, ballot(1, 2), Body::PreElect { commit: Index(0), sizes }, &[]);
         let prepare = Body::Prepare { from: Index(1), after: Generation::ZERO, sizes };
         cluster.inject(2, 1, ballot(1, 2), prepare, &[]);
@@ -49,7 +49,7 @@ fn a_member_with_another_window_takes_no_part() {
 /// 2 of 5 members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members. Each
 /// pair of sizes intersects, but the old phase 2 quorum and the new phase 1 quorum do not.
 #[test]
-fn no_node_restarts_with_other_quorums() {
+fn restart_with_different_quorums_fails() {
     let mut cluster = five(flexible(4, 2));
     cluster.elect(1);
     cluster.write_without(1, 1, &[3, 4, 5]);
@@ -67,29 +67,29 @@ fn no_node_restarts_with_other_quorums() {
 
 /// The first release accepted any window, and the window of an existing cluster cannot change.
 #[test]
-fn a_cluster_that_was_begun_with_a_larger_window_than_is_allowed_now_starts_again() {
+fn restart_with_persisted_window_above_limit_succeeds() {
     const LARGE: u64 = 2_000_000;
-    let mut cluster = five(usual());
+    let mut cluster = five(default_config());
     cluster.elect(1);
     let mut outline = cluster.member(1).disk.durable().outline().clone();
-    let mut promise = outline.hard_state.clone().expect("it has promised itself something").to_vec();
+    let mut promise = outline.hard_state.clone().expect("the leader has persisted a promise").to_vec();
     let at = promise.windows(8).position(|bytes| bytes == 16_u64.to_le_bytes()).expect("the window");
     promise[at..at + 8].copy_from_slice(&LARGE.to_le_bytes());
     outline.hard_state = Some(promise.into());
     let start = |window, outline: &LogSummary| {
-        let options = usual().window_entries_max(window);
+        let options = default_config().window_entries_max(window);
         MultiPaxos::recover(Setup { options, ..cluster.setup(1) }, outline)
     };
-    start(LARGE, &outline).expect("it is the cluster's own");
+    start(LARGE, &outline).expect("the persisted window is accepted");
     assert!(start(LARGE + 1, &outline).is_err());
-    assert!(start(LARGE, &LogSummary::default()).is_err(), "a new one needs no more than a million");
+    assert!(start(LARGE, &LogSummary::default()).is_err(), "a new cluster's window is at most 1,000,000");
 }
 
 /// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the other members continue. After a restart
 /// with the correct quorums, they vote again.
 #[test]
-fn a_minority_with_other_quorums_stops_and_does_no_harm() {
-    let mut cluster = five(usual());
+fn minority_with_different_quorums_stops_and_majority_continues() {
+    let mut cluster = five(default_config());
     for id in [4, 5] {
         cluster.options_of.insert(id, flexible(2, 4));
         cluster.restart(id);
@@ -110,9 +110,9 @@ fn a_minority_with_other_quorums_stops_and_does_no_harm() {
 
 /// If no majority has the same settings, there is no leader, and the nodes have to report the cause.
 #[test]
-fn members_that_all_differ_say_so() {
+fn config_without_majority_stops_member_with_error() {
     let mut cluster = Cluster::new(2);
-    cluster.options_of.insert(2, usual());
+    cluster.options_of.insert(2, default_config());
     cluster.restart(2);
     cluster.campaign(1);
     cluster.settle();

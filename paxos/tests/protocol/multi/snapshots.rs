@@ -5,11 +5,13 @@ use std::time::Duration;
 use consensus_api::{Engine, Index, Role};
 use quorate_paxos::Body;
 
-use crate::multi::{ACCEPT, Ballots, Cluster, PREPARE, Packet, ballot, is_ask, is_order, timing, voters};
+use crate::multi::{
+    ACCEPT, Cluster, ClusterExt, PREPARE, Packet, ballot, is_ask, is_take_over, timing, voters,
+};
 
 /// TigerBeetle PR #364. Raft truncates the entries after a conflicting snapshot; in Paxos those entries may be chosen.
 #[test]
-fn a_snapshot_keeps_the_promise_and_all_that_was_accepted_above_it() {
+fn snapshot_keeps_promise_and_higher_slots() {
     let mut cluster = Cluster::new(3);
     for slot in [2, 4, 5, 9] {
         let entry = cluster.placed(slot, ballot(1, 2));
@@ -28,7 +30,7 @@ fn a_snapshot_keeps_the_promise_and_all_that_was_accepted_above_it() {
 
 /// A member that lacks entries that all others have compacted gets a snapshot, and continues from there.
 #[test]
-fn a_member_that_lacks_what_is_compacted_gets_a_snapshot() {
+fn member_lacking_compacted_entries_gets_snapshot() {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
     cluster.propose_many(1, 9);
@@ -48,7 +50,7 @@ fn a_member_that_lacks_what_is_compacted_gets_a_snapshot() {
 
 /// An old or repeated snapshot changes nothing.
 #[test]
-fn a_snapshot_below_the_chosen_prefix_changes_nothing() {
+fn snapshot_below_commit_index_is_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.write_many(1, 4);
     cluster.snapshot(1, 0);
@@ -62,7 +64,7 @@ fn a_snapshot_below_the_chosen_prefix_changes_nothing() {
 
 /// A restart recovers the membership from the snapshot, or from a chosen entry.
 #[test]
-fn a_restart_takes_the_membership_from_the_snapshot() {
+fn restart_recovers_membership_from_snapshot() {
     let mut cluster = Cluster::new(3);
     let membership = voters(1..=5);
     cluster.receive_snapshot((2, 1), 8, ballot(1, 2), &membership);
@@ -74,10 +76,10 @@ fn a_restart_takes_the_membership_from_the_snapshot() {
 }
 
 /// Delivers all messages except `TakeOver` requests, and returns those requests.
-fn settle_but_requests(cluster: &mut Cluster) -> Vec<Packet> {
+fn settle_except_take_over(cluster: &mut Cluster) -> Vec<Packet> {
     let mut requests = Vec::new();
     loop {
-        requests.extend(cluster.take(is_order));
+        requests.extend(cluster.take(is_take_over));
         let delivered = !cluster.deliver_only(|_| true).is_empty();
         if !cluster.complete_all_writes() && !delivered {
             return requests;
@@ -88,7 +90,7 @@ fn settle_but_requests(cluster: &mut Cluster) -> Vec<Packet> {
 /// A leader that installs its successor's snapshot must step down. Otherwise it would announce the successor's slots as chosen at its own
 /// ballot, and a member that holds the old leader's proposals would apply different values than all other members.
 #[test]
-fn a_snapshot_of_a_successor_ends_a_leadership() {
+fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     let mut cluster = Cluster::new(5);
     // Node 1 lacks a few entries when it is elected, and asks node 4 for them. The network delivers that request twice.
     cluster.elect(3);
@@ -99,16 +101,16 @@ fn a_snapshot_of_a_successor_ends_a_leadership() {
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
     cluster
         .deliver_only(|packet| matches!(packet.message.body, Body::PreElectAck { .. }) && packet.from == 4);
-    let question = cluster.packets.iter().find(|packet| is_ask(packet)).expect("it asks").clone();
-    assert_eq!((question.from, question.to), (1, 4));
+    let request = cluster.packets.iter().find(|packet| is_ask(packet)).expect("it asks").clone();
+    assert_eq!((request.from, request.to), (1, 4));
     cluster.settle();
     cluster.run(timing().heartbeat * 3);
     // An operator transfers leadership to node 3. The transfer requests are late, so node 1 continues to lead.
     cluster.transfer(1, Some(3));
-    let mut requests = settle_but_requests(&mut cluster);
+    let mut requests = settle_except_take_over(&mut cluster);
     for _ in 0..60 {
         cluster.pass(Duration::from_millis(20));
-        requests.extend(settle_but_requests(&mut cluster));
+        requests.extend(settle_except_take_over(&mut cluster));
     }
     assert_eq!(cluster.leader(), Some(1));
     // Its next proposals reach node 2 only. Then a transfer request arrives, and 3, 4 and 5 choose other values there.
@@ -122,7 +124,7 @@ fn a_snapshot_of_a_successor_ends_a_leadership() {
     // Node 4 compacts them, and the old request arrives for the second time.
     cluster.snapshot(4, 0);
     cluster.settle_without(&[1, 2]);
-    cluster.deliver(&question);
+    cluster.deliver(&request);
     cluster.carry_snapshot(4, 1);
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Follower, cluster.commit(4)));
     cluster.settle_where(|from, to| from + to == 3);

@@ -3,11 +3,11 @@
 use consensus_api::{Generation, Index};
 use quorate_paxos::single::Body;
 
-use super::{ACCEPT, Ballots, Cluster, PREPARE, ballot, is_promise};
+use super::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_promise};
 
 /// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on EPaxos' single ballot.
 #[test]
-fn a_promise_names_the_ballot_at_which_the_value_was_accepted() {
+fn promise_carries_accepted_ballot_not_promised_ballot() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(7, 2));
     cluster.inject(2, 1, ballot(7, 2), ACCEPT, std::slice::from_ref(&entry));
@@ -23,8 +23,8 @@ fn a_promise_names_the_ballot_at_which_the_value_was_accepted() {
 
 /// A lagging proposer would only disrupt the other proposers, so the acceptor responds with its commit index instead of a promise.
 #[test]
-fn a_chosen_slot_is_promised_to_nobody() {
-    let mut cluster = Cluster::met(3);
+fn prepare_for_chosen_slot_gets_no_promise() {
+    let mut cluster = Cluster::connected(3);
     cluster.write(1);
     let promised = cluster.engine(2).promised();
     cluster.inject(3, 2, ballot(9, 3), PREPARE, &[]);
@@ -38,7 +38,7 @@ fn a_chosen_slot_is_promised_to_nobody() {
 
 /// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries that no log can hold.
 #[test]
-fn a_message_in_anothers_name_changes_nothing() {
+fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 2));
     cluster.inject(3, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&entry));

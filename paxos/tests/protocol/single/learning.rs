@@ -3,12 +3,12 @@
 use consensus_api::{Engine, Index};
 use quorate_paxos::single::{Body, Won};
 
-use super::{Ballots, Cluster, ballot, is_accept, is_chosen, is_learn, timing};
+use super::{Cluster, ClusterExt, ballot, is_accept, is_chosen, is_learn, timing};
 
 /// The proposer's announcement is lost. The lagging member gets the commit index from another member, and requests the entries.
 #[test]
-fn who_missed_the_announcement_learns_from_anyone() {
-    let mut cluster = Cluster::met(3);
+fn member_missing_announcement_catches_up_from_any_peer() {
+    let mut cluster = Cluster::connected(3);
     cluster.write_without(1, 1, &[3]);
     cluster.crash(1);
     assert_eq!((cluster.commit(2), cluster.commit(3)), (1, 0));
@@ -18,8 +18,8 @@ fn who_missed_the_announcement_learns_from_anyone() {
 
 /// After a crash of all members, no member knows the commit index. One member recovers slot after slot, without a backoff between slots.
 #[test]
-fn entries_of_an_earlier_incarnation_are_recovered_without_a_pause() {
-    let mut cluster = Cluster::met(3);
+fn entries_after_full_restart_are_recovered_without_backoff() {
+    let mut cluster = Cluster::connected(3);
     cluster.write_many(1, 20);
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
     assert_eq!(cluster.commit(1), 0);
@@ -29,11 +29,11 @@ fn entries_of_an_earlier_incarnation_are_recovered_without_a_pause() {
 
 /// A member that was down receives the missing entries in frames of bounded size.
 #[test]
-fn a_member_that_was_away_catches_up_in_frames() {
-    let mut cluster = Cluster::met(3);
+fn restarted_member_catches_up_in_bounded_frames() {
+    let mut cluster = Cluster::connected(3);
     cluster.limits.frame_bytes_max = 300;
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
-    cluster.greet();
+    cluster.exchange_status();
     cluster.crash(3);
     cluster.write_many(1, 20);
     cluster.restart(3);
@@ -43,7 +43,7 @@ fn a_member_that_was_away_catches_up_in_frames() {
 
 /// The value of an earlier ballot may differ from the value that a later ballot chose. Only the same or a higher ballot counts.
 #[test]
-fn an_announcement_counts_for_values_of_its_ballot_only() {
+fn announcement_does_not_commit_value_of_earlier_ballot() {
     let mut cluster = Cluster::new(3);
     let old = cluster.placed(1, ballot(1, 2));
     cluster.inject(2, 1, ballot(1, 2), Body::Accept { won: Won::default() }, &[old]);
@@ -59,14 +59,14 @@ fn an_announcement_counts_for_values_of_its_ballot_only() {
 
 /// An announcement covers all slots that its ballot has won, so the next announcement replaces a lost announcement.
 #[test]
-fn a_lost_announcement_is_made_up_for_by_the_next() {
-    let mut cluster = Cluster::met(3);
+fn lost_announcement_is_covered_by_next_accept() {
+    let mut cluster = Cluster::connected(3);
     for _ in 0..3 {
         cluster.propose(1);
         cluster.settle_where(|_, to| to != 3);
     }
     assert_eq!((cluster.commit(1), cluster.commit(3)), (3, 0));
-    let mut cluster = Cluster::met(3);
+    let mut cluster = Cluster::connected(3);
     for _ in 0..3 {
         cluster.propose(1);
         while cluster.commit(1) < cluster.last(1) || cluster.last(1) == 0 {
@@ -78,14 +78,14 @@ fn a_lost_announcement_is_made_up_for_by_the_next() {
     }
     cluster.propose(1);
     cluster.deliver_only(is_accept);
-    assert_eq!(cluster.commit(3), 3, "the next value brings it along");
+    assert_eq!(cluster.commit(3), 3, "the next `Accept` carries the announcement");
     assert!(!cluster.packets.iter().any(is_learn));
 }
 
 /// A member cannot know whether a snapshot contains its own value, so it does not propose the value again.
 #[test]
-fn a_value_that_may_be_in_a_snapshot_is_not_proposed_again() {
-    let mut cluster = Cluster::met(3);
+fn own_value_after_snapshot_is_not_proposed_again() {
+    let mut cluster = Cluster::connected(3);
     let mine = cluster.propose(3);
     cluster.complete_writes(3);
     cluster.drop_all();
@@ -105,8 +105,8 @@ fn a_value_that_may_be_in_a_snapshot_is_not_proposed_again() {
 
 /// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the slots that it covers.
 #[test]
-fn a_snapshot_leaves_what_was_accepted_above_it() {
-    let mut cluster = Cluster::met(3);
+fn snapshot_keeps_values_accepted_above_its_index() {
+    let mut cluster = Cluster::connected(3);
     for _ in 0..4 {
         cluster.write_without(1, 1, &[3]);
     }
@@ -119,5 +119,5 @@ fn a_snapshot_leaves_what_was_accepted_above_it() {
     cluster.complete_writes(3);
     cluster.restart(3);
     assert_eq!((cluster.commit(3), cluster.engine(3).accepted_at(Index(5))), (4, Some(ballot(7, 2))));
-    assert_eq!(cluster.engine(3).promised(), ballot(7, 2), "and the promise");
+    assert_eq!(cluster.engine(3).promised(), ballot(7, 2), "the promise is kept too");
 }

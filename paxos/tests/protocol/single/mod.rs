@@ -26,23 +26,23 @@ pub(crate) const ACCEPT: Body = Body::Accept { won: Won { first: Index::ZERO, la
 pub(crate) const PREPARE: Body = Body::Prepare { slot: Index(1) };
 
 /// Extension methods of the test cluster for leaderless Paxos.
-pub(crate) trait Ballots {
+pub(crate) trait ClusterExt {
     /// Returns a cluster of `count` members that have exchanged their first messages and accept proposals.
-    fn met(count: u64) -> Self;
+    fn connected(count: u64) -> Self;
     /// Makes all members exchange their first messages.
-    fn greet(&mut self);
+    fn exchange_status(&mut self);
     /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);
 }
 
-impl Ballots for Cluster {
-    fn met(count: u64) -> Self {
+impl ClusterExt for Cluster {
+    fn connected(count: u64) -> Self {
         let mut cluster = Self::new(count);
-        cluster.greet();
+        cluster.exchange_status();
         cluster
     }
 
-    fn greet(&mut self) {
+    fn exchange_status(&mut self) {
         for id in self.ids() {
             self.fire(id);
         }
@@ -57,7 +57,7 @@ impl Ballots for Cluster {
 }
 
 /// Has node 1 propose a value that only node 1 and `others` accept. No member knows whether the value is chosen.
-pub(crate) fn half_done(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
+pub(crate) fn partially_accepted(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     let proposal = cluster.propose(1);
     cluster.complete_writes(1);
     cluster.turn_where(is_prepare);
@@ -67,7 +67,7 @@ pub(crate) fn half_done(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     proposal
 }
 
-kinds_of_packets! {
+packet_predicates! {
     is_prepare: Body::Prepare { .. },
     is_promise: Body::Promise { .. },
     is_accept: Body::Accept { .. },

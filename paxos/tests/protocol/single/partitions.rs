@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use testkit::protocol::Links;
 
-use super::{Ballots, Cluster, timing};
+use super::{Cluster, ClusterExt, timing};
 
 /// Has each member propose in turn over `links`, starting with the best connected. Returns for each member whether its write succeeded,
 /// and the highest latency of the successful writes.
-fn who_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
+fn try_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     let mut slowest = Duration::ZERO;
     let mut members = cluster.ids();
     members.sort_by_key(|id| std::cmp::Reverse(links.reach(*id)));
@@ -30,7 +30,7 @@ fn who_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
 }
 
 /// Heals the network, and asserts that all members converge.
-fn heals(cluster: &mut Cluster) {
+fn assert_converges(cluster: &mut Cluster) {
     cluster.run(timing().election_timeout_max * 2);
     let (commit, shape) = (cluster.commit(1), cluster.shape(1));
     assert!(
@@ -40,43 +40,43 @@ fn heals(cluster: &mut Cluster) {
 
 /// Quorum loss: every member reaches only one hub. The hub reaches a quorum, and keeps writing.
 #[test]
-fn the_hub_writes_when_it_alone_reaches_a_quorum() {
+fn hub_after_quorum_loss_keeps_writing() {
     for count in [3, 5] {
-        let mut cluster = Cluster::met(count);
-        let (writes, slowest) = who_writes(&mut cluster, &Links::star(1, 2..=count));
+        let mut cluster = Cluster::connected(count);
+        let (writes, slowest) = try_writes(&mut cluster, &Links::star(1, 2..=count));
         // With 3 members, each spoke forms a quorum with the hub.
         let expected: Vec<bool> = (1..=count).map(|id| id == 1 || count == 3).collect();
         assert_eq!(writes, expected, "{count} members");
         assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");
-        heals(&mut cluster);
+        assert_converges(&mut cluster);
     }
 }
 
 /// Constrained election: the hub missed the newest entries, and the members that hold them no longer reach a quorum.
 #[test]
-fn a_hub_that_lags_learns_and_goes_on() {
+fn lagging_hub_catches_up_and_writes() {
     for count in [3, 5] {
-        let mut cluster = Cluster::met(count);
+        let mut cluster = Cluster::connected(count);
         for _ in 0..4 {
             cluster.write_without(2, 1, &[1]);
         }
         assert_eq!(cluster.commit(1), 0, "the hub has missed them");
-        let (writes, slowest) = who_writes(&mut cluster, &Links::star(1, 2..=count));
+        let (writes, slowest) = try_writes(&mut cluster, &Links::star(1, 2..=count));
         assert!(writes[0] && cluster.commit(1) >= 5, "{count} members");
         assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");
-        heals(&mut cluster);
+        assert_converges(&mut cluster);
     }
 }
 
 /// Chained: every member reaches only its neighbours. A member that reaches a quorum can write, and there is no leader to depose.
 #[test]
-fn in_a_chain_a_node_that_reaches_a_quorum_writes() {
+fn chained_member_reaching_quorum_writes() {
     for count in [3, 5] {
-        let mut cluster = Cluster::met(count);
-        let (writes, slowest) = who_writes(&mut cluster, &Links::chain(count));
+        let mut cluster = Cluster::connected(count);
+        let (writes, slowest) = try_writes(&mut cluster, &Links::chain(count));
         let expected: Vec<bool> = (1..=count).map(|id| count == 3 || (2..count).contains(&id)).collect();
         assert_eq!(writes, expected, "{count} members");
         assert!(slowest <= timing().heartbeat * 10, "{count} members: {slowest:?}");
-        heals(&mut cluster);
+        assert_converges(&mut cluster);
     }
 }

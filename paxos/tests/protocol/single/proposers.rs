@@ -6,8 +6,8 @@ use std::time::Duration;
 use consensus_api::{Engine, Generation, Index, Outcome, ProposalId, Refusal};
 
 use super::{
-    Ballots, Cluster, Packet, ballot, half_done, is_accept, is_accepted, is_nack, is_prepare, is_promise,
-    log_of, timing, value, voters,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_promise, log_of,
+    partially_accepted, timing, value, voters,
 };
 
 /// Returns the slots in which `proposal` is chosen.
@@ -18,8 +18,8 @@ fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
 
 /// A promise covers all slots. Until another member starts a ballot, each further value takes 1 round trip.
 #[test]
-fn a_winner_needs_no_further_phase_one_until_another_writes() {
-    let mut cluster = Cluster::met(3);
+fn winning_proposer_skips_phase_one_until_preempted() {
+    let mut cluster = Cluster::connected(3);
     cluster.propose(1);
     assert_eq!(cluster.packets.iter().filter(|packet| is_accept(packet)).count(), 0);
     cluster.settle();
@@ -36,8 +36,8 @@ fn a_winner_needs_no_further_phase_one_until_another_writes() {
 
 /// A member proposes one value at a time. It rejects further values, which the node proposes again later.
 #[test]
-fn a_member_proposes_one_value_at_a_time() {
-    let mut cluster = Cluster::met(3);
+fn second_concurrent_proposal_is_rejected() {
+    let mut cluster = Cluster::connected(3);
     let first = cluster.propose(1);
     let second = cluster.propose(1);
     assert!(!cluster.engine(1).takes_proposals());
@@ -51,14 +51,14 @@ fn a_member_proposes_one_value_at_a_time() {
 
 /// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says the largest.
 #[test]
-fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
+fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     for order in [[2, 3], [3, 2]] {
         let mut cluster = Cluster::new(5);
         let lower = cluster.placed(1, ballot(3, 2));
         let higher = cluster.placed(1, ballot(5, 3));
         cluster.add(2, log_of(std::slice::from_ref(&lower)));
         cluster.add(3, log_of(std::slice::from_ref(&higher)));
-        cluster.greet();
+        cluster.exchange_status();
         cluster.propose(1);
         cluster.complete_writes(1);
         cluster.take(is_nack);
@@ -83,9 +83,9 @@ fn of_two_values_the_one_of_the_higher_ballot_is_taken_up_in_either_order() {
 
 /// A competing proposer may have adopted this member's value. Proposing the value again in the next slot would get it chosen twice.
 #[test]
-fn a_value_that_a_rival_took_up_is_not_proposed_again() {
-    let mut cluster = Cluster::met(3);
-    let proposal = half_done(&mut cluster, &[3]);
+fn value_adopted_by_other_proposer_is_not_proposed_again() {
+    let mut cluster = Cluster::connected(3);
+    let proposal = partially_accepted(&mut cluster, &[3]);
     let theirs = cluster.write(2);
     cluster.run(timing().election_timeout_max * 2);
     assert_eq!((slots_of(&cluster, proposal), slots_of(&cluster, theirs)), (vec![1], vec![2]));
@@ -94,8 +94,8 @@ fn a_value_that_a_rival_took_up_is_not_proposed_again() {
 
 /// A lost attempt reveals nothing about the slot. The value moves to the next slot only once the first slot is known to hold another value.
 #[test]
-fn a_loser_goes_on_only_once_it_has_learnt_what_the_slot_holds() {
-    let mut cluster = Cluster::met(3);
+fn preempted_proposer_learns_slot_before_using_next_slot() {
+    let mut cluster = Cluster::connected(3);
     let mine = cluster.propose(1);
     let theirs = cluster.propose(2);
     cluster.complete_all_writes();
@@ -117,8 +117,8 @@ fn a_loser_goes_on_only_once_it_has_learnt_what_the_slot_holds() {
 /// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
 /// so a crash cannot make a member start the same ballot twice.
 #[test]
-fn a_ballot_is_begun_once_whatever_a_crash_takes() {
-    let mut cluster = Cluster::met(3);
+fn ballot_after_restart_is_not_reused() {
+    let mut cluster = Cluster::connected(3);
     cluster.propose(1);
     assert!(!cluster.packets.iter().any(is_prepare), "its own promise is not durable yet");
     cluster.complete_writes(1);
@@ -126,7 +126,7 @@ fn a_ballot_is_begun_once_whatever_a_crash_takes() {
     let late = cluster.take(is_promise);
     assert_eq!((late.len(), cluster.engine(1).promised()), (2, ballot(1, 1)));
     cluster.restart(1);
-    cluster.greet();
+    cluster.exchange_status();
     cluster.propose(1);
     cluster.complete_writes(1);
     assert_eq!(cluster.engine(1).promised(), ballot(2, 1));
@@ -137,8 +137,8 @@ fn a_ballot_is_begun_once_whatever_a_crash_takes() {
 
 /// A quorum counts members, not messages.
 #[test]
-fn repeated_answers_make_no_quorum() {
-    let mut cluster = Cluster::met(5);
+fn duplicate_responses_do_not_form_quorum() {
+    let mut cluster = Cluster::connected(5);
     cluster.propose(1);
     cluster.complete_writes(1);
     let twice = |cluster: &mut Cluster, which: fn(&Packet) -> bool| {
@@ -158,9 +158,9 @@ fn repeated_answers_make_no_quorum() {
 
 /// A proposer crashes during phase 2. The other members finish its proposal, although they have nothing to propose themselves.
 #[test]
-fn what_a_dead_proposer_left_is_finished() {
-    let mut cluster = Cluster::met(3);
-    let proposal = half_done(&mut cluster, &[3]);
+fn value_of_crashed_proposer_is_finished_by_other_members() {
+    let mut cluster = Cluster::connected(3);
+    let proposal = partially_accepted(&mut cluster, &[3]);
     cluster.crash(1);
     cluster.run(timing().election_timeout_max * 2);
     assert_eq!((cluster.commit(2), cluster.commit(3)), (1, 1));
@@ -169,11 +169,11 @@ fn what_a_dead_proposer_left_is_finished() {
 
 /// The only holder of a value crashes after its promise. The other members may then choose another value at a higher ballot.
 #[test]
-fn a_value_whose_holder_is_gone_is_not_waited_for() {
+fn fetch_from_crashed_holder_is_abandoned() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 3));
     cluster.add(3, log_of(&[entry]));
-    cluster.greet();
+    cluster.exchange_status();
     let mine = cluster.propose(1);
     cluster.complete_writes(1);
     cluster.settle_without(&[2]);
@@ -197,12 +197,12 @@ fn a_value_whose_holder_is_gone_is_not_waited_for() {
 
 /// Lamport 2001, section 2.4: two proposers could preempt each other for ever. The round-robin backoff prevents that.
 #[test]
-fn duels_end() {
+fn duelling_proposers_all_commit() {
     let mut slowest = Duration::ZERO;
     let duels = 300;
     for seed in 0..duels {
         let mut cluster = Cluster::founded(voters(1..=3), seed);
-        cluster.greet();
+        cluster.exchange_status();
         let all: BTreeSet<ProposalId> = [1, 2, 3].map(|id| cluster.propose(id)).into();
         // Symmetric timing: each message and each write takes 1 ms.
         let mut passed = Duration::ZERO;
@@ -222,8 +222,8 @@ fn duels_end() {
 
 /// Without a reachable quorum, a proposal is rejected, so that it cannot be chosen much later.
 #[test]
-fn without_a_quorum_near_nothing_is_taken() {
-    let mut cluster = Cluster::met(3);
+fn proposal_without_reachable_quorum_is_rejected() {
+    let mut cluster = Cluster::connected(3);
     cluster.run_without(timing().election_timeout_min * 2, &[1]);
     let proposal = cluster.propose(1);
     assert_eq!(cluster.member(1).proposals, [(proposal, Outcome::Refused(Refusal::NotLeader))]);

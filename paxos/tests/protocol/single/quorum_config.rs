@@ -5,7 +5,7 @@ use consensus_api::{Generation, Index, Setup};
 use quorate_paxos::Quorums;
 use quorate_paxos::single::{Body, Message, PaxosConfig, PollRound, Won};
 
-use super::{Ballots, Cluster, Packet, ballot, timing, voters};
+use super::{Cluster, ClusterExt, Packet, ballot, timing, voters};
 
 fn options(promises: usize, acceptances: usize) -> PaxosConfig {
     PaxosConfig::default().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
@@ -22,17 +22,17 @@ fn two_that_differ() -> Cluster {
 }
 
 #[test]
-fn a_node_with_other_quorums_is_not_answered() {
+fn message_with_different_quorums_is_ignored() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 2));
     let quorums = Quorums { phase_1: std::num::NonZero::new(3), phase_2: None };
-    let said = [
+    let bodies = [
         (Body::Prepare { slot: Index(1) }, vec![]),
         (Body::Accept { won: Won::default() }, vec![entry.clone()]),
         (Body::Learn { commit: Index(1) }, vec![entry]),
         (Body::Poll { round: PollRound(1) }, vec![]),
     ];
-    for (body, entries) in said {
+    for (body, entries) in bodies {
         let message = Message { ballot: ballot(1, 2), quorums, body };
         cluster.deliver(&Packet { from: 2, to: 1, message, entries });
         cluster.complete_writes(1);
@@ -43,7 +43,7 @@ fn a_node_with_other_quorums_is_not_answered() {
 
 /// The minority's phase 1 quorum of 2 would suffice for its own promises and reads, but it must not miss what the majority decides.
 #[test]
-fn a_minority_with_other_quorums_reads_nothing_and_writes_nothing() {
+fn minority_with_different_quorums_cannot_read_or_write() {
     let mut cluster = two_that_differ();
     let apart = |from: u64, to: u64| (from > 3) == (to > 3);
     cluster.run_where(timing().heartbeat * 2, apart);
@@ -58,7 +58,7 @@ fn a_minority_with_other_quorums_reads_nothing_and_writes_nothing() {
 
 /// The minority stops and reports the cause once it receives the majority's messages. With the correct quorums, it votes again.
 #[test]
-fn a_minority_with_other_quorums_stops_and_does_no_harm() {
+fn minority_with_different_quorums_stops_and_majority_continues() {
     let mut cluster = two_that_differ();
     cluster.run(timing().heartbeat * 3);
     cluster.write(1);
@@ -76,9 +76,9 @@ fn a_minority_with_other_quorums_stops_and_does_no_harm() {
 
 /// 2 of 5 members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members.
 #[test]
-fn no_node_restarts_with_other_quorums() {
+fn restart_with_different_quorums_fails() {
     let mut cluster = Cluster::with_options(voters(1..=5), options(4, 2), 1);
-    cluster.greet();
+    cluster.exchange_status();
     cluster.write(1);
     for id in cluster.ids() {
         let started = cluster.recover(Setup { options: options(2, 4), ..cluster.setup(id) });

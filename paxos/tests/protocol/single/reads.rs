@@ -2,11 +2,11 @@
 
 use consensus_api::{Engine, Refusal};
 
-use super::{Ballots, Cluster, half_done, is_poll, is_polled, timing};
+use super::{Cluster, ClusterExt, is_poll, is_polled, partially_accepted, timing};
 
 #[test]
-fn any_member_reads_what_was_answered_at_any_other() {
-    let mut cluster = Cluster::met(3);
+fn read_at_any_member_sees_completed_write() {
+    let mut cluster = Cluster::connected(3);
     for (round, (writer, reader)) in (1..).zip([(1, 2), (2, 3), (3, 1)]) {
         cluster.write_without(writer, 1, &[6 - writer - reader]);
         cluster.read(reader, round);
@@ -16,8 +16,8 @@ fn any_member_reads_what_was_answered_at_any_other() {
 }
 
 #[test]
-fn a_read_needs_answers_of_a_quorum_that_were_given_after_it_began() {
-    let mut cluster = Cluster::met(3);
+fn read_ignores_responses_to_earlier_poll() {
+    let mut cluster = Cluster::connected(3);
     cluster.read(2, 1);
     cluster.deliver_only(is_poll);
     let earlier = cluster.take(is_polled);
@@ -27,15 +27,15 @@ fn a_read_needs_answers_of_a_quorum_that_were_given_after_it_began() {
     cluster.read(2, 2);
     cluster.drop_all();
     earlier.iter().for_each(|packet| cluster.deliver(packet));
-    assert_eq!(cluster.answer(2, 2), None, "these are answers to an earlier question");
+    assert_eq!(cluster.answer(2, 2), None, "these are responses to an earlier poll");
     cluster.run(timing().heartbeat * 2);
     assert_eq!(cluster.answer(2, 2), Some(Ok(0)));
 }
 
 /// tsoracle #224: request ids that restart with the process let responses to an earlier incarnation through.
 #[test]
-fn answers_to_an_earlier_incarnation_are_ignored() {
-    let mut cluster = Cluster::met(3);
+fn read_ignores_responses_to_earlier_incarnation() {
+    let mut cluster = Cluster::connected(3);
     cluster.read(2, 1);
     cluster.deliver_only(is_poll);
     let earlier = cluster.take(is_polled);
@@ -52,9 +52,9 @@ fn answers_to_an_earlier_incarnation_are_ignored() {
 /// CASSANDRA-12126; scylladb #6299: one read saw a value, and a later read did not. The second read must agree with the first, whichever
 /// quorum the first read used.
 #[test]
-fn a_read_finishes_what_is_half_done_before_it_answers() {
-    let mut cluster = Cluster::met(3);
-    half_done(&mut cluster, &[]);
+fn read_of_partially_accepted_slot_finishes_write() {
+    let mut cluster = Cluster::connected(3);
+    partially_accepted(&mut cluster, &[]);
     // A read at the quorum {2, 3} does not see the value, and need not.
     cluster.read(2, 1);
     cluster.settle_without(&[1]);
@@ -72,9 +72,9 @@ fn a_read_finishes_what_is_half_done_before_it_answers() {
 
 /// A reader finishes the write of a crashed proposer. The value stays visible after the other acceptor crashes too.
 #[test]
-fn a_reader_finishes_for_a_proposer_that_is_gone() {
-    let mut cluster = Cluster::met(3);
-    half_done(&mut cluster, &[3]);
+fn read_finishes_write_of_crashed_proposer() {
+    let mut cluster = Cluster::connected(3);
+    partially_accepted(&mut cluster, &[3]);
     cluster.crash(1);
     cluster.read(2, 1);
     cluster.run(timing().heartbeat * 4);
@@ -88,8 +88,8 @@ fn a_reader_finishes_for_a_proposer_that_is_gone() {
 
 /// omnipaxos before 0.2.4: a partitioned member served reads from its own state.
 #[test]
-fn a_member_that_is_cut_off_answers_nothing() {
-    let mut cluster = Cluster::met(3);
+fn partitioned_member_rejects_read() {
+    let mut cluster = Cluster::connected(3);
     cluster.write(2);
     cluster.read(1, 1);
     cluster.propose(2);
@@ -100,8 +100,8 @@ fn a_member_that_is_cut_off_answers_nothing() {
 
 /// One poll serves all waiting reads.
 #[test]
-fn many_reads_share_a_question() {
-    let mut cluster = Cluster::met(3);
+fn concurrent_reads_share_one_poll() {
+    let mut cluster = Cluster::connected(3);
     (1..=50).for_each(|read| cluster.read(1, read));
     assert_eq!(cluster.packets.iter().filter(|packet| is_poll(packet)).count(), 2);
     cluster.deliver_only(is_poll);
@@ -113,8 +113,8 @@ fn many_reads_share_a_question() {
 
 /// A single member is a quorum.
 #[test]
-fn one_member_is_a_cluster() {
-    let mut cluster = Cluster::met(1);
+fn single_member_serves_writes_and_reads() {
+    let mut cluster = Cluster::connected(1);
     cluster.write(1);
     cluster.read(1, 1);
     assert_eq!((cluster.answer(1, 1), cluster.commit(1)), (Some(Ok(1)), 1));
