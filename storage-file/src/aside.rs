@@ -1,4 +1,4 @@
-//! Sets aside a log that is refused: nothing is deleted, and a new store replaces it.
+//! Sets damaged log files aside by renaming them, for the recovery modes `Quarantine` and `UnsafeTruncate`. No data is deleted.
 
 use std::io;
 use std::path::Path;
@@ -11,16 +11,16 @@ use crate::identity;
 use crate::recovery;
 use crate::segment;
 
-/// The suffix of a file that was set aside, after the id of its store.
+/// File name suffix of a file that was set aside. The store ID precedes the suffix.
 const ASIDE: &str = "aside";
 
-/// Sets the whole log aside. The snapshots stay: each is checked when it is read, and holds only committed entries.
+/// Sets all segments, `PLACE` and `IDENTITY` aside. The snapshots stay: they are verified when read, and hold only committed entries.
 pub(crate) fn all(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     let set_aside = || {
         let names = folder.list()?;
         let segments = names.iter().filter(|name| segment::seq_of(name).is_some());
         let named = |wanted: &'static str| names.iter().filter(move |name| *name == wanted);
-        // The identity goes last, so that after a crash in between the rest is refused for the same reason.
+        // `IDENTITY` is renamed last, so that after a crash in between the remaining files are rejected for the same reason.
         segments
             .chain(named(copy_guard::FILE))
             .chain(named(identity::FILE))
@@ -30,8 +30,8 @@ pub(crate) fn all(folder: &dyn Folder, store: StoreId) -> Result<(), StorageErro
     set_aside().map_err(StorageError::io("cannot set aside the log in", folder.path()))
 }
 
-/// Ends the log at this offset of this segment: the rest is set aside and replaced by zeros. Returns `false`, and changes nothing, if the
-/// log would be empty.
+/// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment are set aside, and the rest of the
+/// segment is zeroed. Returns `false`, and changes nothing, if the log would be empty.
 pub(crate) fn cut(
     folder: &dyn Folder,
     file: &Path,
@@ -53,7 +53,7 @@ pub(crate) fn cut(
         let size = segment.size()?;
         let mut bytes = vec![0; size as usize];
         segment.read_at(&mut bytes, 0)?;
-        // A copy made by an interrupted attempt is complete, but the segment may no longer be.
+        // Keep the copy made by an interrupted attempt: the copy is complete, but the segment may be zeroed already.
         let copy = format!("{offset}.{}", name_aside(name, store));
         if !folder.list()?.contains(&copy) {
             segment::write_whole(folder, &copy, &bytes)?;
@@ -61,7 +61,7 @@ pub(crate) fn cut(
         let kept = bytes.len().min(offset as usize);
         bytes[kept..].fill(0);
         segment.write_at(&bytes[kept..], kept as u64)?;
-        // Long enough for every length that the segment states.
+        // The file must be as long as any length recorded in the segment, or recovery reports a truncated file.
         let stated = segment::stated_bytes(&bytes[..kept]).max(size);
         segment.set_size(stated)?;
         segment.sync()
@@ -70,7 +70,7 @@ pub(crate) fn cut(
     Ok(true)
 }
 
-/// Sets the segments from `first` on aside, the newest first.
+/// Sets aside the segments numbered `first` and higher, newest first.
 fn segments_from(folder: &dyn Folder, first: u64, store: StoreId) -> Result<(), StorageError> {
     let seqs = recovery::list(folder)?;
     let set_aside = || -> io::Result<()> {
@@ -84,12 +84,12 @@ fn segments_from(folder: &dyn Folder, first: u64, store: StoreId) -> Result<(), 
     set_aside().map_err(StorageError::io("cannot set aside segments in", folder.path()))
 }
 
-/// Whether a file with this name was set aside.
+/// Returns whether `name` is the name of a file that was set aside.
 pub(crate) fn is_aside(name: &str) -> bool {
     name.strip_suffix(ASIDE).is_some_and(|name| name.ends_with('.'))
 }
 
-/// A free name: an interrupted attempt may have set a file of the same name aside.
+/// Returns a name that is not in `names` for setting `name` aside. An interrupted attempt may have taken the usual name.
 fn free_name(names: &[String], name: &str, store: StoreId) -> String {
     let numbered = |number: usize| match number {
         0 => name_aside(name, store),

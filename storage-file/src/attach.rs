@@ -1,4 +1,4 @@
-//! Attaches a log: checks everything first, then validates it, and only then changes files.
+//! Attaches a log: recovers and validates the whole directory first, and only then changes files and starts the writer.
 
 use consensus_api::{Identity, Recovered, StorageError};
 
@@ -11,7 +11,8 @@ use crate::spare;
 use crate::validation::{self, Validated};
 use crate::writer::{Found, Resources, Writer};
 
-/// Recovers or creates the log in the folder, and prepares it for writing. What is recovered describes group 0.
+/// Recovers or creates the log and prepares it for writing. The returned [`Recovered`] describes group 0. A directory with several groups
+/// is rejected unless `allows_groups` is set.
 pub(crate) fn attach(
     resources: Resources,
     config: FileLogConfig,
@@ -43,8 +44,10 @@ pub(crate) fn attach(
     Ok((writer, recovered))
 }
 
-/// Makes durable what was read, before anything is concluded from it: a killed process leaves bytes that are readable but not on disk.
-/// They are written again, because after a failed sync the system may consider them clean, and another sync would do nothing.
+/// Rewrites and syncs the unconfirmed end of the last segment before the node acts on it.
+///
+/// A killed process leaves bytes that are readable but not durable. A sync alone is not enough: after a failed sync the kernel may
+/// consider the pages clean.
 fn settle(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
     let LastSegment { segment, doubtful, end, .. } = last;
     let settle = || {
@@ -56,13 +59,13 @@ fn settle(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
     settle().map_err(StorageError::io("cannot sync", &segment.path))
 }
 
-/// Removes spares and unfinished files.
+/// Removes temporary files and the spares with the given segment numbers.
 pub(crate) fn remove_leftovers(folder: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
     let remove = || {
         for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
             folder.remove(&name)?;
         }
-        // The newest goes first, and each removal is durable before the next: a crash leaves no gap.
+        // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
         for seq in spares.iter().rev() {
             folder.remove(&segment::file_name(*seq))?;
             folder.sync()?;

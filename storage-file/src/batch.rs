@@ -1,8 +1,8 @@
-//! The byte form of a batch: a 48-byte header, the operations, and padding.
+//! Encoding of a batch: a 48-byte header, the operations, and padding.
 //!
-//! The header's checksum is seeded with the segment's salt and the batch's offset. So neither old bytes of the disk nor a copy at another
-//! place pass as a batch. It covers a checksum of the operations' headers, which in turn cover the operations. Batches are numbered
-//! without gaps and each holds the checksum of the previous one, so a missing batch is always noticed.
+//! The header checksum is seeded with the segment's salt and the batch's offset, so neither stale bytes nor a copy at another offset
+//! decode as a batch. The header contains a checksum of the operation headers, which in turn cover the operations. Batches are numbered
+//! without gaps and each contains its predecessor's checksum, so a missing batch is always detected.
 
 use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
@@ -11,40 +11,42 @@ use consensus_api::{Index, Op};
 use crate::operation::{self, LogId, LogOp, Placed, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
-/// The unit of [`BatchHeader::file_pages`].
+/// Page size in bytes, and the unit of [`BatchHeader::file_pages`].
 pub(crate) const PAGE_BYTES: u64 = 4096;
-/// The alignment of batches.
+/// Alignment of batches in a segment, in bytes.
 pub(crate) const ALIGNMENT: u64 = 8;
 
-/// No log ever reaches a higher batch number, so a header with one is not genuine.
+/// Highest valid batch number. No log gets this far, so a header with a higher number is invalid.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"QBAT");
-/// The last batch of a log that was closed.
+/// Magic number of the last batch of a cleanly closed log.
 const MAGIC_OF_END: u32 = u32::from_le_bytes(*b"QEND");
 
+/// Decoded header of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct BatchHeader {
-    /// The length after the header, padding included.
+    /// Length in bytes after the header, including padding.
     pub(crate) body_bytes: u32,
     pub(crate) op_count: u32,
-    /// CRC32C over the operations' headers.
+    /// CRC32C over the operation headers.
     pub(crate) ops_checksum: u32,
-    /// The file was durably at least this many pages long when this batch was written; 0 if unknown.
+    /// Durable length of the file in pages when the batch was written, or 0 if unknown.
     pub(crate) file_pages: u32,
-    /// The batch's number: one more than that of the previous batch. Never reused, not even after a truncation.
+    /// Batch number: the previous batch's number plus 1. Numbers are never reused, even after a truncation.
     pub(crate) seq: u64,
-    /// The highest batch known to be synced when this one was written. It tells damage from a torn write.
+    /// Highest batch number known to be synced when this batch was written. Recovery uses it to distinguish damage from a torn write.
     pub(crate) durable_seq: u64,
-    /// The checksum of the previous header: that of the previous batch, or of the segment for the first.
+    /// Checksum of the previous batch header, or of the segment header for a segment's first batch.
     pub(crate) prev_checksum: u32,
-    /// One more than the number of earlier segments that are still needed; 0 if unknown.
+    /// Number of segments still needed, including the batch's own segment, or 0 if unknown.
     pub(crate) reach: u32,
-    /// The log was closed with this batch: nothing was written after it.
+    /// True if the log was closed cleanly with this batch.
     pub(crate) is_end: bool,
 }
 
 impl BatchHeader {
+    /// Returns the encoded header for a batch at `offset`, and the header's checksum.
     pub(crate) fn encode(&self, seed: Seed, offset: u64) -> ([u8; HEADER_BYTES], u32) {
         let mut bytes = [0; HEADER_BYTES];
         let mut out = &mut bytes[..];
@@ -63,7 +65,7 @@ impl BatchHeader {
         (bytes, checksum)
     }
 
-    /// Reads a header and its checksum. `None` if there is no valid header here.
+    /// Decodes a header and returns it with its checksum. Returns `None` if `bytes` does not begin with a valid header.
     pub(crate) fn decode(bytes: &[u8], seed: Seed, offset: u64) -> Option<(Self, u32)> {
         let bytes = bytes.first_chunk::<HEADER_BYTES>()?;
         let mut from = &bytes[..];
@@ -95,7 +97,7 @@ fn header_checksum(bytes: &[u8; HEADER_BYTES], seed: Seed, offset: u64) -> u32 {
     crc32c::crc32c_append(of_offset, &bytes[8..])
 }
 
-/// The position of a batch, and its header but for what describes the operations.
+/// Location of a batch in a segment, with the header fields that do not depend on the operations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchPosition {
     pub(crate) seed: Seed,
@@ -103,20 +105,20 @@ pub(crate) struct BatchPosition {
     pub(crate) header: BatchHeader,
 }
 
-/// Operations of one log, behind what names it.
+/// Consecutive operations of one group's log, optionally preceded by a [`LogOp`] that selects or removes a log.
 pub(crate) struct Section {
     pub(crate) log_op: Option<LogOp>,
     pub(crate) ops: Vec<Op>,
 }
 
-/// The largest size that a batch can take.
+/// Returns an upper bound for the encoded size of a batch with these sections, in bytes.
 pub(crate) fn encoded_len(sections: &[Section]) -> usize {
     let named = sections.iter().filter(|section| section.log_op.is_some()).count();
     let ops = sections.iter().flat_map(|section| &section.ops);
     HEADER_BYTES + named * operation::LOG_OP_BYTES + ops.map(operation::encoded_len).sum::<usize>()
 }
 
-/// The header fields that describe the operations.
+/// Operation count and running checksum of a batch body that is being encoded.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Body {
     op_count: u32,
@@ -124,8 +126,8 @@ pub(crate) struct Body {
 }
 
 impl Body {
-    /// Appends the first operation, and those that share its record, to the body at the end of `out`. Returns the number of operations
-    /// appended.
+    /// Appends the first of `ops` to `out`, with the following entries that fit into the same encoded operation. Returns how many of
+    /// `ops` were consumed.
     pub(crate) fn push(&mut self, ops: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
         let Some((first, behind)) = ops.split_first() else { return 0 };
         let at = out.len();
@@ -134,14 +136,14 @@ impl Body {
         1 + further
     }
 
-    /// Appends an operation about a whole log.
+    /// Appends an operation that selects or removes a log.
     pub(crate) fn push_log_op(&mut self, log_op: LogOp, seed: Seed, out: &mut Vec<u8>) {
         let at = out.len();
         log_op.encode(seed, out);
         self.count(&out[at..]);
     }
 
-    /// Recomputes the checksums of all operations in a body for a segment with this seed.
+    /// Recomputes the checksums of all operations in an encoded body for a segment with `seed`.
     pub(crate) fn seed_again(mut bytes: &mut [u8], seed: Seed) -> Self {
         let mut body = Self::default();
         while !bytes.is_empty() {
@@ -152,8 +154,8 @@ impl Body {
         body
     }
 
-    /// Appends the operations of the batch with this header, with checksums converted from the first seed to the second. `None` if they
-    /// are damaged.
+    /// Appends the operations in `from`, the body of the batch with `header`, and converts their checksums from `seed` to `new_seed`.
+    /// Returns `None` if an operation is damaged.
     pub(crate) fn copy(
         &mut self,
         header: &BatchHeader,
@@ -172,18 +174,19 @@ impl Body {
             from = &from[taken..];
         }
         if names_a_log {
-            // The next batch began in group 0.
+            // The next source batch began in group 0, so select group 0 explicitly in the merged batch.
             self.push_log_op(LogOp::Select(LogId::FIRST), new, out);
         }
         Some(())
     }
 
+    /// Adds the encoded operation at the front of `op` to the count and the checksum.
     fn count(&mut self, op: &[u8]) {
         self.op_count += 1;
         self.ops_checksum = crc32c::crc32c_append(self.ops_checksum, &op[..operation::HEADER_BYTES]);
     }
 
-    /// Writes the header of a batch with this body, for this position. Returns the header's checksum.
+    /// Writes the batch header into the first 48 bytes of `batch`. Returns the header's checksum.
     pub(crate) fn seal(self, batch: &mut [u8], position: &BatchPosition) -> u32 {
         let body_bytes = (batch.len() - HEADER_BYTES) as u32;
         let Self { op_count, ops_checksum } = self;
@@ -194,7 +197,7 @@ impl Body {
     }
 }
 
-/// Appends a batch with `padding` zeros after its operations. Returns its header's checksum.
+/// Appends an encoded batch to `out`, with `padding` zeros after the operations. Returns the header's checksum.
 pub(crate) fn encode(
     sections: &[Section],
     padding: usize,
@@ -217,8 +220,8 @@ pub(crate) fn encode(
     body.seal(&mut out[start..], position)
 }
 
-/// Hands each operation of a batch to `each`, with its offset in the body and its length. On an error the whole batch is invalid,
-/// including the operations handed over before. `headers` is working space.
+/// Calls `each` with every operation of a batch, its offset in the body and its length. After an error the whole batch is invalid,
+/// including the operations already passed to `each`. `headers` is a scratch buffer.
 pub(crate) fn decode_body<'a>(
     header: &BatchHeader,
     body: &'a [u8],
@@ -231,7 +234,7 @@ pub(crate) fn decode_body<'a>(
     for _ in 0..header.op_count {
         let at = &body[offset..];
         let decoded = operation::decode(at, seed);
-        let mut is_kept = false; // what is torn is cut off whole
+        let mut is_kept = false; // a torn batch is discarded as a whole
         is_kept |= mutated("file/torn-batch-kept") && decoded.is_err();
         if is_kept {
             return Ok(());
@@ -247,7 +250,7 @@ pub(crate) fn decode_body<'a>(
     Ok(())
 }
 
-/// Whether the body's checksums are right, even if this version cannot read the content.
+/// Returns whether all checksums of `body` match, even if this version cannot decode the content.
 pub(crate) fn is_whole(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
     let mut ops_checksum = 0;
     for _ in 0..header.op_count {
@@ -258,11 +261,11 @@ pub(crate) fn is_whole(header: &BatchHeader, mut body: &[u8], seed: Seed) -> boo
     ops_checksum == header.ops_checksum
 }
 
-/// The lowest and highest index of the entries still recognisable in a damaged batch.
+/// Returns the lowest and highest index of the entries that can still be identified in a damaged batch.
 pub(crate) fn salvage_indices(mut body: &[u8], seed: Seed) -> Option<(Index, Index)> {
     let mut found: Option<(Index, Index)> = None;
     while !body.is_empty() {
-        // Operations are aligned, so the next intact one is found by trying every aligned offset.
+        // Operations are aligned, so trying every aligned offset finds the next intact operation.
         let mut bytes = ALIGNMENT as usize;
         if let Some((first, last, taken)) = operation::decode_indices(body, seed) {
             let (low, high) = found.unwrap_or((first, last));

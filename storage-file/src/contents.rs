@@ -1,5 +1,5 @@
-//! The content of one segment, read and checked independently, so that several segments can be read in parallel. The contents of all
-//! segments, replayed in order, are the log.
+//! Reads and verifies one segment independently of the others, so that recovery can read segments in parallel. Replaying the [`Contents`]
+//! of all segments in order rebuilds the log.
 
 use std::sync::Arc;
 
@@ -13,41 +13,41 @@ use crate::parts::{self, Part};
 use crate::scan::{Scan, Stop, Tail};
 use crate::segment::{REMEDY, Segment};
 
-/// The content of a segment, up to its end or its first invalid batch.
+/// Result of scanning a segment up to its end or its first invalid batch.
 #[allow(clippy::struct_excessive_bools, reason = "independent findings")]
 pub(crate) struct Contents {
-    /// Their offsets count from the start of the file.
+    /// Operations of the valid batches, with offsets from the start of the file.
     parts: Vec<Part>,
     pub(crate) has_operations: bool,
     pub(crate) file_bytes: u64,
-    /// The offset at which the valid batches end.
+    /// Offset at which the valid batches end.
     pub(crate) end: u64,
-    /// The number that the next batch must have.
+    /// Number that the batch at `end` must have.
     pub(crate) expected: u64,
-    /// The checksum of the header before the next batch.
+    /// Checksum of the last valid header.
     pub(crate) prev_checksum: u32,
-    /// Why the next batch is invalid, if it was checked.
+    /// Reason why the batch at `end` is invalid, if the scan tried to read that batch.
     pub(crate) problem: Option<String>,
-    /// Whether the next batch's checksums are right all the same.
+    /// True if the batch at `end` cannot be decoded although all its checksums match.
     pub(crate) is_whole: bool,
-    /// The entries still recognisable in the next batch.
+    /// Lowest and highest index of the entries that can be identified in the invalid batch.
     salvaged: Option<(Index, Index)>,
-    /// The file was durably at least this many pages long.
+    /// Highest durable file length that a valid batch records, in pages.
     pub(crate) file_pages: u32,
-    /// The oldest segment that this one states as needed.
+    /// Oldest segment that this segment records as needed.
     pub(crate) oldest_needed: u64,
-    /// What follows the valid batches in the last segment. In other segments the rest is void.
+    /// Bytes after the valid batches. Only scanned in the last segment; in earlier segments they have no meaning.
     pub(crate) tail: Tail,
-    /// Whether the last valid batch closed the log.
+    /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// Whether the last valid batches mark the end.
+    /// True if the last valid batches are an end marker.
     pub(crate) is_marked: bool,
-    /// In the last segment: the bytes before `end` that may not be durable.
+    /// Bytes before `end` that no later batch confirms as durable. Only kept for the last segment.
     pub(crate) doubtful: Vec<u8>,
 }
 
 impl Contents {
-    /// Reads a segment of the log in `folder`; `next` is the following one, if any.
+    /// Scans `segment`. `next` is the following segment, or `None` for the last segment.
     pub(crate) fn read(
         folder: &dyn Folder,
         segment: &Segment,
@@ -63,14 +63,14 @@ impl Contents {
             let count = parts.len();
             let last = if let Some(Part::Entries(span, _)) = parts.last() { Some(*span) } else { None };
             match scan.next(|op, offset, bytes| take_in(&mut parts, op, offset, bytes)) {
-                // The next batch begins in group 0.
+                // Every batch begins in group 0.
                 Ok(()) if parts[count..].iter().any(|part| matches!(part, Part::Log(_))) => {
                     parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
                 }
                 Ok(()) => {}
                 Err(Stop::Failed(error)) => return Err(error),
                 Err(Stop::Bad(found)) => {
-                    // Takes back what the invalid batch has added.
+                    // Roll back the parts that the invalid batch has added.
                     parts.truncate(count);
                     if let (Some(Part::Entries(span, _)), Some(last)) = (parts.last_mut(), last) {
                         *span = last;
@@ -99,12 +99,13 @@ impl Contents {
         })
     }
 
-    /// Adds the whole content after that of the earlier segments.
+    /// Applies the segment's operations to `logs`. Earlier segments must have been replayed.
     pub(crate) fn replay(&mut self, segment: &Arc<Segment>, logs: &mut Logs) {
         logs.replay(&std::mem::take(&mut self.parts), segment);
     }
 
-    /// The error for damage after the valid batches. `found` is the problem, `proof` says how the damage was recognised.
+    /// Returns the error for damage at `end`. `found` describes the fault, `proof` the evidence that the batch was acknowledged. `intact`
+    /// is the last entry before the damage.
     pub(crate) fn damage(&self, segment: &Segment, found: &str, proof: &str, intact: Index) -> StorageError {
         let concerned = match self.salvaged {
             Some((low, high)) => format!("the batch held at least entries {low} to {high}"),
@@ -119,7 +120,7 @@ impl Contents {
     }
 }
 
-/// Adds an operation, with its offset in the file and its length.
+/// Adds a decoded operation with its file offset and length to `parts`.
 fn take_in(parts: &mut Vec<Part>, op: Placed<'_>, offset: u64, bytes: u32) {
     let entries = match op {
         Placed::Put(entries) => entries,

@@ -1,11 +1,11 @@
-//! Detects a folder that was copied, restored from a backup, or lost its log.
+//! The file `PLACE`, which detects a data directory that was copied or restored from a backup.
 //!
-//! `PLACE` holds the number that the file system gave to it. A copy of the file contains the old number but has a new one. The file is
-//! replaced regularly, which also detects an older copy written over newer files. After the rollback of a file system snapshot the files
-//! keep their numbers; this is detected only if the file system can tell itself from its snapshot. `snapshots/IDENTITY` repeats the log's
-//! identity, so a removed log is missed while its snapshots exist.
+//! `PLACE` contains its own inode number and birth time. A copy of the file contains the old values but has a new inode. The file is
+//! replaced regularly, which also detects an older copy written over newer files. After the rollback of a file system snapshot the inodes
+//! are unchanged, so a rollback is detected only if the snapshot has another file system ID. In addition, `snapshots/IDENTITY` repeats
+//! the log's identity, so a deleted log is detected while its snapshots exist.
 //!
-//! Two cases cannot be detected from the folder alone: all of it was removed, or an image of the whole disk was restored.
+//! Two cases cannot be detected from the directory alone: the whole directory was deleted, or an image of the whole disk was restored.
 
 use std::io;
 
@@ -17,26 +17,29 @@ use crate::disk::Folder;
 
 pub(crate) const FILE: &str = "PLACE";
 const FILE_NEW: &str = "PLACE.new";
-/// The field name in [`StorageError::Foreign`].
+/// Value of `field` in the [`StorageError::Foreign`] for a copied directory.
 pub(crate) const FIELD: &str = "file number";
 const MAGIC: [u8; 8] = *b"QRMPLACE";
-/// Version 1 held the number of `IDENTITY`, which does not change when a copy is written over the files.
+/// Format version without a file system ID. Version 1 held the inode of `IDENTITY`, which does not change when a copy is written over the
+/// files.
 const VERSION: u32 = 2;
 const BYTES: u64 = 48;
-/// Used if the file system has an id that its snapshots do not share. Programs that know only version 2 treat the file as absent.
+/// Format version with a file system ID, used if snapshots of the file system get another ID. Programs that know only version 2 treat the
+/// file as absent.
 const VERSION_WITH_VOLUME: u32 = 3;
 const BYTES_WITH_VOLUME: u64 = 56;
 
+/// Decoded content of `PLACE`.
 struct FileMarks {
     store: StoreId,
     number: u128,
     volume: Option<u64>,
 }
 
-/// Refuses a folder that is not the one in which the log was last written, unless `is_moved`.
+/// Rejects a directory other than the directory in which the log was last written, unless `is_moved` is set.
 pub(crate) fn check(folder: &dyn Folder, store: StoreId, is_moved: bool) -> Result<(), StorageError> {
     let path = folder.path().join(FILE);
-    // A missing or damaged file proves nothing: an old version may have written the log.
+    // A missing or damaged file is no evidence of a copy: an old version may have written the log.
     let Some(at) = read(folder).map_err(StorageError::io("cannot read", &path))? else { return Ok(()) };
     let here = folder.file_number(FILE).and_then(|number| Ok((number, folder.volume()?)));
     let (number, volume) = here.map_err(StorageError::io("cannot look at", &path))?;
@@ -74,13 +77,14 @@ const RENUMBERED: &str = "this kind of file system may give its files other numb
                           `serverino`), or open it with `FileLogConfig::files_renumbered`, and see to it yourself \
                           that no older copy is ever used";
 
-/// Whether both numbers belong to one file. A system upgrade may add birth times, so an unknown one matches any.
+/// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown
+/// birth time matches any other.
 const fn is_same(one: u128, other: u128) -> bool {
     let (number, born) = (one >> 64 == other >> 64, [one as u64, other as u64]);
     number && (born[0] == born[1] || born[0] == 0 || born[1] == 0)
 }
 
-/// `None` if the file is missing or damaged.
+/// Reads `PLACE`. Returns `None` if the file is missing or damaged.
 fn read(folder: &dyn Folder) -> io::Result<Option<FileMarks>> {
     if !folder.list()?.iter().any(|name| name == FILE) {
         return Ok(None);
@@ -102,14 +106,14 @@ fn read(folder: &dyn Folder) -> io::Result<Option<FileMarks>> {
     Ok(is_sound.then_some(FileMarks { store, number, volume }))
 }
 
-/// Makes this folder the log's original, which outdates all earlier copies.
+/// Replaces `PLACE` with a new file, so that all earlier copies of the directory are rejected.
 pub(crate) fn renew(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     write(folder, store).map_err(StorageError::io("cannot write", folder.path().join(FILE)))
 }
 
 fn write(folder: &dyn Folder, store: StoreId) -> io::Result<()> {
     let file = match folder.create(FILE_NEW) {
-        // Left by an interrupted attempt, perhaps on a full disk.
+        // Left over from an interrupted attempt, for example on a full disk.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             folder.remove(FILE_NEW)?;
             folder.create(FILE_NEW)?

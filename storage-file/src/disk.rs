@@ -1,6 +1,6 @@
-//! The file layer: all that the store needs of an operating system, as two small traits, and [`RealFolder`] over `std`.
+//! File system abstraction: the traits [`Folder`] (a directory) and [`File`], and their implementation [`RealFolder`] on `std::fs`.
 //!
-//! Everything above it runs unchanged on the simulated disk of its tests, which loses what was not synced.
+//! The rest of the crate uses these traits, so it runs unchanged on the simulated disk of the tests, which loses unsynced writes.
 
 use std::fs;
 use std::io;
@@ -11,15 +11,15 @@ use std::time::UNIX_EPOCH;
 
 use rustix::io::Errno;
 
-/// A folder and its files. Names contain no separators.
+/// A directory and its files. File names contain no path separators.
 pub trait Folder: Send + Sync + 'static {
-    /// The path, for messages.
+    /// Returns the directory's path, for error messages.
     fn path(&self) -> &Path;
 
-    /// The names in it, in any order.
+    /// Returns the names in the directory, in any order.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Creates an empty file. It is an error if the name is taken. The name is durable after [`sync`](Self::sync).
+    /// Creates an empty file, or fails if the name exists. The name is durable after [`sync`](Self::sync).
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
     /// Opens a file for reading and writing.
@@ -28,71 +28,71 @@ pub trait Folder: Send + Sync + 'static {
     /// Renames a file and replaces any file with the new name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a name. Open handles stay valid.
+    /// Unlinks a file. Open handles stay valid.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Makes all earlier creations, renames and removals durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// A subfolder, created durably if missing.
+    /// Opens a subdirectory, and creates it durably if it is missing.
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>>;
 
-    /// The names of its subfolders, in any order. Names of files may be among them.
+    /// Returns the names of the subdirectories, in any order. The list may also contain file names.
     fn folders(&self) -> io::Result<Vec<String>> {
         self.list()
     }
 
-    /// Removes an empty subfolder. By default it stays.
+    /// Removes an empty subdirectory. The default implementation does nothing.
     fn remove_folder(&self, name: &str) -> io::Result<()> {
         let _ = name;
         Ok(())
     }
 
-    /// Locks a file against other processes and creates it if missing. `None` if another process holds the lock. Dropping unlocks.
+    /// Locks a file against other processes, and creates the file if it is missing. Returns `None` if another process holds the lock.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>>;
 
-    /// What identifies a file to the file system and differs for a copy: its number, and in the lower half its birth time, or 0 if
-    /// unknown. `None` if there is no such number.
+    /// Returns an ID that differs between a file and its copies: the inode number in the upper 64 bits, and the birth time, or 0 if
+    /// unknown, in the lower 64 bits. Returns `None` if the file system has no inode numbers.
     fn file_number(&self, name: &str) -> io::Result<Option<u128>>;
 
-    /// What is known of the folder's file system. Nothing by default.
+    /// Returns the properties of the directory's file system. The default implementation returns [`Volume::default`].
     fn volume(&self) -> io::Result<Volume> {
         Ok(Volume::default())
     }
 
-    /// A random number.
+    /// Returns a random number, for store IDs and checksum salts.
     fn random(&self) -> io::Result<u128>;
 }
 
-/// What identifies a file system.
+/// Properties of a file system that matter for detecting copies of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Volume {
-    /// Its id, if it changes when a snapshot takes the place of the original, as with btrfs and ZFS.
+    /// File system ID, if the ID changes when a snapshot replaces the original, as on btrfs and ZFS.
     pub number: Option<u64>,
-    /// Whether files may get other [numbers](Folder::file_number) at any time.
+    /// True if the [inode numbers](Folder::file_number) of files may change at any time.
     pub renumbers: bool,
 }
 
 impl Volume {
-    /// A file system whose files may get other numbers whenever Linux reads them anew, such as FAT or SMB.
+    /// Describes a file system whose inode numbers may change whenever Linux reloads a file, such as FAT or SMB.
     pub const fn renumbering() -> Self {
         Self { number: None, renumbers: true }
     }
 }
 
-/// An open file. Reads and writes state their offset, so that they can run concurrently.
+/// An open file. Reads and writes are positional, so they can run concurrently.
 pub trait File: Send + Sync + 'static {
-    /// Its length.
+    /// Returns the file's length in bytes.
     fn size(&self) -> io::Result<u64>;
 
-    /// Fills `into` with the bytes from `offset` on. Fails if the file ends before.
+    /// Fills `into` with the bytes at `offset`. Fails if the file is too short.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all of `bytes` at `offset`, extending the file if need be. Durable after [`sync`](Self::sync).
+    /// Writes all of `bytes` at `offset`, and extends the file if necessary. The data is durable after [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Like [`write_at`](Self::write_at), for zeros that small writes will replace.
+    /// Writes zeros at `offset` to preallocate a range that small writes will overwrite later. Defaults to [`write_at`](Self::write_at).
     fn fill_at(&self, zeros: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(zeros, offset)
     }
@@ -104,22 +104,22 @@ pub trait File: Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Whether an operation failed because the disk is full.
+/// Returns whether `error` reports a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether an operation failed because the process or the system has too many open files. That is temporary, and the operation had no
-/// effect.
+/// Returns whether `error` reports too many open files in the process or the system. The condition is temporary, and the failed operation
+/// had no effect.
 pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
     // ENFILE and EMFILE, which have no `ErrorKind`; the numbers are the same on every Unix.
     matches!(error.raw_os_error(), Some(23 | 24)) && cfg!(unix)
 }
 
-/// A lock that is held until it is dropped.
+/// Guard of a file lock. Dropping the guard releases the lock.
 pub trait Lock: Send + Sync {}
 
-/// A folder of the operating system.
+/// A directory on the operating system's file system.
 #[derive(Debug)]
 pub struct RealFolder {
     path: PathBuf,
@@ -128,12 +128,14 @@ pub struct RealFolder {
 }
 
 impl RealFolder {
-    /// Opens the folder at `path`. Creates it durably, with its parents, if missing. New directories get mode 0700 and new files 0600.
+    /// Opens the directory `path`, and creates it and its parents durably if they are missing. New directories get mode 0700 and new
+    /// files 0600.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::open_with(path, true)
     }
 
-    /// Like [`open`](Self::open). Without `owner_only`, the umask alone limits the modes of new directories and files.
+    /// Opens the directory `path` like [`open`](Self::open). If `owner_only` is `false`, only the umask limits the modes of new
+    /// directories and files.
     pub fn open_with(path: &Path, owner_only: bool) -> io::Result<Self> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         if !path.is_dir() {
@@ -143,31 +145,31 @@ impl RealFolder {
                 _ => {}
             }
         }
-        // An existing folder may have been created by a process that was killed before this sync.
+        // Sync even if the directory existed: its creator may have been killed before this sync.
         match sync_folder(parent.unwrap_or(Path::new("."))) {
-            // Permission to create a folder does not imply permission to read its parent.
+            // Permission to create a directory does not imply permission to read its parent.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
         Ok(Self { path: path.to_owned(), owner_only })
     }
 
-    /// The options for a file that may have to be created.
+    /// Returns read-write open options with the mode for a new file.
     fn file_options(&self) -> fs::OpenOptions {
         let mut options = fs::File::options();
         options.read(true).write(true).mode(if self.owner_only { 0o600 } else { 0o666 });
         options
     }
 
-    /// The folder at `path`, whether or not it exists.
+    /// Returns a handle for `path` without checking or creating the directory.
     #[cfg(feature = "tool")]
     pub(crate) const fn unchecked(path: PathBuf) -> Self {
         Self { path, owner_only: true }
     }
 }
 
-/// Makes the names in a folder durable, as far as its file system supports that. Read-only file systems, mount points and shares of a
-/// virtual machine's host may not; PostgreSQL and SQLite accept that too.
+/// Syncs a directory if its file system supports that. Read-only file systems, mount points and shares of a virtual machine's host may
+/// not. PostgreSQL and SQLite ignore that error too.
 fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = fs::File::open(path)?;
     match or_plainly(folder.sync_all(), || Ok(rustix::fs::fsync(&folder)?)) {
@@ -176,14 +178,15 @@ fn sync_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a file system does not support the operation at all.
+/// Returns whether `error` means that the file system does not support the operation.
 fn is_unknown(error: &io::Error) -> bool {
     let unknown = [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
     Errno::from_io_error(error).is_some_and(|error| unknown.contains(&error))
 }
 
-/// The result of a sync. On macOS it also flushes the disk's own cache. A network share does not support that and gets the `plain` sync,
-/// like with SQLite.
+/// Returns `synced`, or on macOS the result of `plain` if the full sync is unsupported.
+///
+/// On macOS, `std` syncs also flush the disk's write cache. Network shares do not support that and get a plain `fsync`, as in SQLite.
 fn or_plainly(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     match synced {
         Err(error) if cfg!(any(target_vendor = "apple", test)) && is_unknown(&error) => plain(),
@@ -191,28 +194,28 @@ fn or_plainly(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) ->
     }
 }
 
-/// Linux's numbers of file systems (`man 2 statfs`) whose files may get other numbers whenever Linux reads them anew.
+/// Magic numbers (`man 2 statfs`) of the file systems whose inode numbers may change whenever Linux reloads a file.
 #[cfg(target_os = "linux")]
 const RENUMBERING: [u32; 7] = [
     0x4d44,      // FAT
     0x2011_bab0, // exFAT
-    0x517b,      // SMB, in three versions
+    0x517b, // SMB, in 3 versions
     0xff53_4d42,
     0xfe53_4d42,
-    0x786f_4256, // folders that VirtualBox shares
-    0x6573_5546, // FUSE: programs, some of which count the files that they were asked for
+    0x786f_4256, // VirtualBox shared folders
+    0x6573_5546, // FUSE: some implementations number files in lookup order
 ];
-/// Those whose id is another one in a copy made from a snapshot.
+/// Magic numbers of the file systems whose snapshots get another file system ID.
 #[cfg(target_os = "linux")]
 const TOLD_FROM_SNAPSHOTS: [u32; 2] = [
     0x9123_683e, // btrfs
     0x2fc1_2fc1, // ZFS
 ];
 
-/// Whether the syncs of other files may wait while this file system frees a large one. Those with snapshots do that in the background, and
-/// for a share the server does.
+/// Returns whether freeing a large file on the file system of `path` can stall the syncs of other files. File systems with snapshots free
+/// space in the background, and on a network share the server does.
 #[cfg(target_os = "linux")]
-#[allow(clippy::cast_sign_loss)] // what names a file system is a pattern of 32 bits
+#[allow(clippy::cast_sign_loss)] // the magic number is a pattern of 32 bits
 pub(crate) fn frees_in_place(path: &Path) -> io::Result<bool> {
     const NFS: u32 = 0x6969;
     let kind = rustix::fs::statfs(path)?.f_type as u32;
@@ -247,7 +250,7 @@ impl Folder for RealFolder {
         let to = self.path.join(to);
         fs::rename(self.path.join(from), &to)?;
         if self.volume()?.renumbers {
-            // On FAT, the new entry has no length until the file is synced again.
+            // On FAT, the new directory entry has no length until the file is synced again.
             fs::File::open(to)?.sync_all()?;
         }
         Ok(())
@@ -280,17 +283,17 @@ impl Folder for RealFolder {
 
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {
         let file = fs::metadata(self.path.join(name))?;
-        // A file's number alone may be that of an earlier, removed file.
+        // The inode number alone is not enough, because it may be reused after a file is removed.
         let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
         let born = born.map_or(0, |born| born.as_nanos() as u64);
         Ok(Some(u128::from(file.ino()) << 64 | u128::from(born)))
     }
 
     #[cfg(target_os = "linux")]
-    #[allow(clippy::cast_sign_loss)] // what names a file system is a pattern of 32 bits
+    #[allow(clippy::cast_sign_loss)] // the magic number is a pattern of 32 bits
     fn volume(&self) -> io::Result<Volume> {
         let kind = rustix::fs::statfs(&self.path)?.f_type as u32;
-        // Other file systems return the number of their disk, which may change, or an id that snapshots share.
+        // Other file systems return their device number, which may change, or an ID that their snapshots share.
         let number =
             TOLD_FROM_SNAPSHOTS.contains(&kind).then(|| rustix::fs::statvfs(&self.path)).transpose()?;
         Ok(Volume { number: number.map(|found| found.f_fsid), renumbers: RENUMBERING.contains(&kind) })
@@ -303,19 +306,20 @@ impl Folder for RealFolder {
     }
 }
 
-/// A locked file.
+/// A locked file, unlocked on drop.
 pub(crate) struct Locked(pub(crate) fs::File);
 
 impl Lock for Locked {}
 
 impl Drop for Locked {
-    /// Closing the file is not enough: a child process that is just being started has inherited it, and the lock with it.
+    /// Unlocks explicitly. Closing the file is not enough: a child process that is being spawned inherits the descriptor and its lock.
     fn drop(&mut self) {
-        let _ = self.0.unlock(); // an error has no consequence, because the file is closed now
+        let _ = self.0.unlock(); // an error is harmless, because the file is closed next
     }
 }
 
-/// Linux caches what one call has written as one unit, a folio, and visits all of its blocks whenever one of them is written or synced.
+/// Size in bytes of each write in `fill_at`. Linux caches the data of one write call as one folio, and visits all blocks of the folio
+/// whenever any of them is written or synced.
 const FOLIO_BYTES: usize = 16 << 10;
 
 impl File for fs::File {

@@ -1,5 +1,5 @@
-//! The in-memory index of the entries. It has one item per [`EXTENT_BYTES_MAX`] of the log, or per batch if batches are larger, but never
-//! one per entry.
+//! In-memory index from log indices to positions in segments. The index is sparse: it has one extent per [`EXTENT_BYTES_MAX`] of log, or
+//! per batch if batches are larger, not one per entry.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -12,22 +12,23 @@ use consensus_api::{Index, Op, record};
 use crate::parts::Part;
 use crate::segment::Segment;
 
-/// The largest extent, and so the most that is read to get at a single entry.
+/// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one small entry.
 pub(crate) const EXTENT_BYTES_MAX: u64 = 16 << 10;
 
-/// The position of consecutive entries in the log and on disk.
+/// Index range and disk position of consecutive entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) first: Index,
     pub(crate) last: Index,
-    /// The offset of the first operation, and the length up to the end of the last.
+    /// Offset of the first operation. `bytes` is the length from there to the end of the last operation.
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
     pub(crate) record_bytes: u32,
 }
 
 impl Span {
-    /// Adds the entries that follow directly, if they are close enough on disk. `false` if not.
+    /// Extends the span by `next` if the indices are consecutive and the result fits into an extent. Returns whether the span was
+    /// extended.
     pub(crate) fn join(&mut self, next: &Self) -> bool {
         let bytes = next.offset + u64::from(next.bytes) - self.offset;
         let follows = self.last < next.first && self.last.next() == next.first && bytes <= EXTENT_BYTES_MAX;
@@ -40,47 +41,48 @@ impl Span {
     }
 }
 
-/// Entries that are consecutive in the log and on disk. Between them there are at most batch headers, and operations without entries.
+/// Entries that are consecutive in the log and on disk. Only batch headers and operations without entries may lie between them.
 #[derive(Clone)]
 pub(crate) struct Extent {
-    /// The first live entry.
+    /// Index of the first live entry.
     pub(crate) first: Index,
-    /// The last live entry.
+    /// Index of the last live entry.
     pub(crate) last: Index,
-    /// The position of their operations.
+    /// Segment that holds the entries, in `bytes` bytes at `offset`.
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
-    /// The size of their records while all entries are live; 0 once some were truncated, overwritten or compacted.
+    /// Total size of the entries' records while all are live. 0 once any entry was truncated, overwritten or compacted.
     record_bytes: u32,
 }
 
 impl Extent {
-    /// The offset at which the last one ends.
+    /// Returns the offset at which the last entry ends.
     const fn end(&self) -> u64 {
         self.offset + self.bytes as u64
     }
 
+    /// Returns whether all entries written in the extent are still live.
     const fn is_whole(&self) -> bool {
         self.record_bytes > 0
     }
 
-    /// The least size of the records that it yields.
+    /// Returns a lower bound for the total record size of the live entries.
     fn record_bytes_min(&self) -> u64 {
         let count = self.last.since(self.first).saturating_add(1);
         count.saturating_mul(record::HEADER_BYTES as u64).max(self.record_bytes.into())
     }
 }
 
-/// The live entries of one log, by their first index. Extents never overlap. Each segment counts those that are in it.
+/// Index of the live entries of one log: extents sorted by first index, without overlaps. Keeps [`Segment::extents`] up to date.
 #[derive(Default)]
 pub(crate) struct Extents {
     by_first: VecDeque<Extent>,
     bytes: u64,
     compacted: Index,
-    /// No entry is beyond this. It spares a look at the newest extent, which among many logs is a cache miss.
+    /// Upper bound of all live indices. Avoids reading the newest extent, which is a cache miss when there are many logs.
     highest: Index,
-    /// The end of the entry written last, live or not.
+    /// Segment number and end offset of the entry written last, whether or not that entry is still live.
     last_put: Option<(u64, u64)>,
 }
 
@@ -91,7 +93,7 @@ impl fmt::Debug for Extents {
 }
 
 impl Extents {
-    /// Adds a part of a batch whose body begins at `body_at`.
+    /// Applies a part of a batch whose body begins at the offset `body_at` of `segment`.
     pub(crate) fn take(&mut self, part: &Part, body_at: u64, segment: &Arc<Segment>) {
         match part {
             Part::Entries(span, _) | Part::Membership(span, _) => {
@@ -102,7 +104,7 @@ impl Extents {
         }
     }
 
-    /// Applies an operation without entries.
+    /// Applies a truncation or compaction. Other operations do not affect the index.
     pub(crate) fn replay(&mut self, op: &Op) {
         match op {
             Op::TruncateFrom(from) => drop(self.remove_range(*from, Index(u64::MAX))),
@@ -115,18 +117,18 @@ impl Extents {
         }
     }
 
-    /// Removes a segment, whose entries have moved to another file.
+    /// Removes the extents in `segment`, after its entries have moved to another file.
     pub(crate) fn forget(&mut self, segment: u64) {
         self.by_first.retain(|extent| extent.segment.header.seq != segment);
         self.bytes = self.by_first.iter().map(|extent| u64::from(extent.bytes)).sum();
     }
 
-    /// Entries of another log follow the last ones of this log on disk, so no extent may reach across them.
+    /// Prevents the newest extent from growing, because entries of another log follow it on disk.
     pub(crate) const fn interrupt(&mut self) {
         self.last_put = None;
     }
 
-    /// Adds consecutive entries, which replace any with the same indices.
+    /// Adds consecutive entries, and replaces existing entries with the same indices.
     pub(crate) fn put(&mut self, span: &Span, segment: &Arc<Segment>) {
         if span.last > self.compacted {
             self.insert_range(span, segment);
@@ -139,7 +141,7 @@ impl Extents {
         let Span { first, last, offset, bytes, record_bytes } = *span;
         let is_whole = first > self.compacted;
         if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
-            // The two must be adjacent: a reader could not tell a dead entry between them from these.
+            // Merge only adjacent spans: a reader could not distinguish a dead entry in between from the live entries.
             let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
                 && Arc::ptr_eq(&newest.segment, segment)
                 && offset >= newest.end();
@@ -168,9 +170,9 @@ impl Extents {
         self.by_first.insert(at, extent);
     }
 
-    /// Removes the entries `first ..= last`. Returns the place where they were.
+    /// Removes the entries `first..=last`. Returns the position in `by_first` at which to insert that range.
     fn remove_range(&mut self, first: Index, last: Index) -> usize {
-        // The common case: there are none yet.
+        // Common case: an append, with nothing to remove.
         if self.highest < first || self.by_first.back().is_none_or(|newest| newest.last < first) {
             return self.by_first.len();
         }
@@ -192,7 +194,7 @@ impl Extents {
         at
     }
 
-    /// The extents to read for the entries in `range`, in ascending order, up to `bytes_max` bytes of records.
+    /// Returns the extents that hold the entries in `range`, in ascending order, until they cover `bytes_max` bytes of records.
     pub(crate) fn find(&self, range: &Range<Index>, bytes_max: u64) -> Vec<Extent> {
         let mut found = Vec::new();
         if range.start >= range.end {
@@ -215,7 +217,7 @@ impl Extents {
         found
     }
 
-    /// The first extents after an entry that are in segments before this one: all, or enough to reach `bytes_max` bytes.
+    /// Returns the extents after the index `after` that lie in segments older than `segment`, until they cover `bytes_max` bytes.
     pub(crate) fn before(&self, segment: u64, after: Index, bytes_max: u64) -> Vec<Extent> {
         let mut bytes = 0;
         let start = self.by_first.partition_point(|extent| extent.last <= after);
@@ -228,13 +230,13 @@ impl Extents {
         wanted.cloned().collect()
     }
 
-    /// About how much of the segments before this one the live entries take.
+    /// Returns the approximate disk usage in bytes of the live entries in segments older than `segment`.
     pub(crate) fn bytes_before(&self, segment: u64) -> u64 {
         let old = self.by_first.iter().filter(|extent| extent.segment.header.seq < segment);
         old.map(|extent| u64::from(extent.bytes)).sum()
     }
 
-    /// About how much of the disk the live entries take.
+    /// Returns the approximate disk usage in bytes of all live entries.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -1,9 +1,9 @@
-//! A file layer that injects faults on top of another one: the [simulated disk](crate::simulated), or real files of a real process.
+//! Fault injection on top of any [`Folder`]: the [simulated disk](crate::simulated) or a real directory.
 //!
-//! * The n-th operation of a kind fails with a chosen error; a write may be partial.
-//! * The disk has limited space: a write beyond it is partial and fails like on a full disk.
+//! * The n-th operation of a kind fails with a chosen error. A write may be partial.
+//! * Free space is limited: a write beyond the limit is partial and fails as on a full disk.
 //! * The n-th read returns data with a flipped bit.
-//! * A listener is called before each operation, and may wait or panic there.
+//! * A listener is called before each operation, and may block or panic.
 //!
 //! Failed operations have no other effect. The simulated disk decides what a crash loses.
 
@@ -16,36 +16,36 @@ use std::sync::{Arc, Mutex, OnceLock};
 use crate::disk::{File, Folder, Lock, Volume};
 use crate::shared::lock;
 
-/// The kinds of operations that can fail.
+/// Kind of file operation that can be made to fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Operation {
     /// A write to a file, or a change of its length.
     Write,
     /// A sync of a file.
     Sync,
-    /// A sync of a folder.
+    /// A sync of a directory.
     FolderSync,
-    /// A read from a file, or a list of a folder.
+    /// A read from a file, or a directory listing.
     Read,
     /// The creation, renaming or removal of a file.
     Name,
 }
 
-/// How an operation fails.
+/// Failure to inject into an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// It has no effect and returns this error.
+    /// The operation has no effect and returns this error.
     Error(io::ErrorKind),
-    /// It has no effect and returns the system's error with this number: some have no `ErrorKind`.
+    /// The operation has no effect and returns this OS error code. Some codes have no `ErrorKind`.
     Code(i32),
-    /// The first half is written, then this error is returned.
+    /// The first half of the data is written, then this error is returned.
     ShortWrite(io::ErrorKind),
-    /// A read succeeds, but this bit is flipped, modulo the number of bits.
+    /// A read succeeds with this bit flipped, modulo the number of bits read.
     FlippedBit(usize),
 }
 
 impl Failure {
-    /// The error, unless the operation succeeds all the same.
+    /// Returns the injected error, or `Ok` if the operation still succeeds.
     fn check(self) -> io::Result<()> {
         match self {
             Self::Error(kind) | Self::ShortWrite(kind) => Err(kind.into()),
@@ -55,7 +55,7 @@ impl Failure {
     }
 }
 
-/// The planned faults, shared by all folders and files that they apply to.
+/// Faults to inject. Clones share the plan, as do all directories and files that the plan wraps.
 #[derive(Clone, Default)]
 pub struct FaultPlan {
     plan: Arc<Mutex<Plan>>,
@@ -70,59 +70,59 @@ struct Plan {
     counts: BTreeMap<Operation, u64>,
     failures: BTreeMap<(Operation, u64), Failure>,
     room_bytes: Option<u64>,
-    /// The number of writes to refuse before the limit is lifted.
+    /// Number of writes to reject before the space limit is lifted.
     refusals_left: Option<u64>,
     volume: Option<Volume>,
 }
 
 impl FaultPlan {
-    /// Applies this plan to a folder and everything in it.
+    /// Wraps `inner` so that this plan applies to the directory and everything in it.
     pub fn over(&self, inner: Arc<dyn Folder>) -> Arc<dyn Folder> {
         Arc::new(FaultyFolder { inner, plan: self.clone() })
     }
 
-    /// Makes the `nth` operation of this kind from now fail, counted from 1.
+    /// Makes the `nth` operation of this kind from now on fail, counted from 1.
     pub fn fail(&self, operation: Operation, nth: u64, failure: Failure) {
         let mut plan = lock(&self.plan);
         let number = plan.counts.get(&operation).copied().unwrap_or_default() + nth;
         plan.failures.insert((operation, number), failure);
     }
 
-    /// Limits the free space to this many bytes; `None` for no limit. Space that files free becomes available again.
+    /// Limits the free space to `bytes`, or removes the limit with `None`. Removing or truncating a file frees its space.
     pub fn set_room(&self, bytes: Option<u64>) {
         let mut plan = lock(&self.plan);
         (plan.room_bytes, plan.refusals_left) = (bytes, None);
     }
 
-    /// Limits the free space to this many bytes, until this many writes have been refused.
+    /// Limits the free space to `bytes` until `refusals` writes have been rejected.
     pub fn set_room_for_a_while(&self, bytes: u64, refusals: u64) {
         let mut plan = lock(&self.plan);
         (plan.room_bytes, plan.refusals_left) = (Some(bytes), Some(refusals));
     }
 
-    /// Cancels all pending faults.
+    /// Cancels all pending faults and the space limit.
     pub fn clear(&self) {
         lock(&self.plan).failures.clear();
         self.set_room(None);
     }
 
-    /// The number of operations of this kind so far.
+    /// Returns the number of operations of this kind so far.
     pub fn count(&self, operation: Operation) -> u64 {
         lock(&self.plan).counts.get(&operation).copied().unwrap_or_default()
     }
 
-    /// Calls `listener` with the name of a file before it is read, written, synced or removed, in the thread that does it. A removal is
-    /// an [`Operation::Name`]. Only the first listener counts.
+    /// Calls `listener` with a file's name before the file is read, written, synced or removed, on the thread that does the I/O. A
+    /// removal is an [`Operation::Name`]. Only the first listener is installed.
     pub fn listen(&self, listener: impl Fn(Operation, &str) + Send + Sync + 'static) {
         self.listener.get_or_init(|| Box::new(listener));
     }
 
-    /// The number of files that are open.
+    /// Returns the number of open files.
     pub fn open_files(&self) -> usize {
         self.open_files.load(Ordering::Relaxed)
     }
 
-    /// Replaces what is known of the file system.
+    /// Overrides the file system properties that [`Folder::volume`] reports.
     pub fn set_volume(&self, volume: Volume) {
         lock(&self.plan).volume = Some(volume);
     }
@@ -133,6 +133,7 @@ impl FaultPlan {
         }
     }
 
+    /// Counts an operation and returns the failure planned for it.
     fn begin(&self, operation: Operation) -> Option<Failure> {
         let mut plan = lock(&self.plan);
         let count = plan.counts.entry(operation).or_default();
@@ -149,7 +150,7 @@ impl FaultPlan {
         lock(&self.plan).room_bytes.is_some()
     }
 
-    /// Uses up to this many bytes of the free space. Returns how many there were.
+    /// Consumes up to `bytes` of the free space. Returns the number of bytes granted.
     fn take_room(&self, bytes: u64) -> u64 {
         let mut plan = lock(&self.plan);
         let Some(room) = &mut plan.room_bytes else { return bytes };
@@ -289,9 +290,8 @@ impl File for FaultyFile {
         }
         failure.map_or(Ok(()), Failure::check)?;
         if !self.plan.limits_room() {
-            // Skips even the query of the file's size. Linux keeps finer timestamps for a file that was queried since its last change,
-            // and a sync must then write these too. That would make each sync a third slower, and benchmarks count syncs through this
-            // layer.
+            // Do not query the file's size. Linux keeps finer timestamps for a file that was queried since its last change, and a sync
+            // must then write the timestamps too. Each sync would be a third slower, and the benchmarks count syncs through this layer.
             return self.inner.write_at(bytes, offset);
         }
         let end = offset + bytes.len() as u64;

@@ -1,4 +1,4 @@
-//! `IDENTITY`: the owner of this log, and whether it replaced a damaged one. Written once, when the log is created, and never changed.
+//! The file `IDENTITY`: the owner of the log, and whether the log replaced a damaged log. Written once, when the log is created.
 
 use std::io;
 
@@ -11,13 +11,14 @@ use crate::segment::{self, REMEDY, checksum};
 pub(crate) const FILE: &str = "IDENTITY";
 
 const MAGIC: [u8; 8] = *b"QRMIDENT";
-/// The version for an ordinary log.
+/// Format version for an ordinary log.
 const FORMAT_VERSION: u32 = 1;
-/// The version for a log that replaced a damaged one; the newest this program reads.
+/// Format version for a log that replaced a damaged log. Also the newest version that this program reads.
 const FORMAT_VERSION_OF_SUBSTITUTES: u32 = 2;
-/// A generous bound: both names are short.
+/// Maximum number of bytes read from the file. The cluster and engine names are much shorter.
 const FILE_BYTES_MAX: u64 = 4096;
 
+/// Writes `IDENTITY` atomically. `is_substitute` records that the log replaces a damaged log.
 pub(crate) fn create(
     folder: &dyn Folder,
     identity: &Identity,
@@ -45,7 +46,7 @@ fn read(folder: &dyn Folder) -> io::Result<Vec<u8>> {
     file.read_at(&mut bytes, 0).map(|()| bytes)
 }
 
-/// Reads the file without checking the owner. Refuses a damaged one.
+/// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer version.
 pub(crate) fn owner(folder: &dyn Folder) -> Result<Owner, StorageError> {
     let path = folder.path().join(FILE);
     let bytes = read(folder).map_err(StorageError::io("cannot read", &path))?;
@@ -57,7 +58,7 @@ pub(crate) fn owner(folder: &dyn Folder) -> Result<Owner, StorageError> {
     found.ok_or(StorageError::Version { path, found: version, oldest, supported })
 }
 
-/// Reads the file and refuses it unless it belongs to `identity`. Returns the store's id, and whether it replaced a damaged store.
+/// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and whether the store replaced a damaged store.
 pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), StorageError> {
     let found = owner(folder)?;
     let store = (found.store, found.is_substitute);
@@ -90,16 +91,17 @@ pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId
     Ok(store)
 }
 
-/// The store's id, without checking the owner. `None` if the file is missing or damaged.
+/// Returns the store ID without comparing the owner, or `None` if the file is missing or damaged.
 pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
     Ok(found(folder)?.map(|found| found.store))
 }
 
-/// The engine that wrote this log. `None` if the file is missing, or will be refused when the log is opened.
+/// Returns the name of the engine that wrote the log, or `None` if the file is missing or will be rejected when the log is attached.
 pub(crate) fn engine_of(folder: &dyn Folder) -> Result<Option<String>, StorageError> {
     Ok(found(folder)?.map(|found| found.engine))
 }
 
+/// Returns the content of `IDENTITY`, or `None` if the file is missing, damaged or of a newer version.
 fn found(folder: &dyn Folder) -> Result<Option<Owner>, StorageError> {
     match read(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -110,6 +112,7 @@ fn found(folder: &dyn Folder) -> Result<Option<Owner>, StorageError> {
     }
 }
 
+/// Decoded content of `IDENTITY`.
 pub(crate) struct Owner {
     pub(crate) store: StoreId,
     is_substitute: bool,
@@ -118,7 +121,7 @@ pub(crate) struct Owner {
     engine: String,
 }
 
-/// `None` if damaged; only the version if it is newer.
+/// Returns the format version and the content. The content is `None` for a newer version. Returns `None` if the file is damaged.
 fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;

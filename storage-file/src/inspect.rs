@@ -1,5 +1,6 @@
-//! Examines a log without starting a node, for the tool `quorate-log`. Changes nothing and opens nothing for writing. If a node has ever
-//! run in the folder, none can start while the log is being examined.
+//! Read-only inspection of a log without starting a node, as used by the tool `quorate-log`.
+//!
+//! No file is changed or opened for writing. If a node has ever run in the directory, no node can start there during the inspection.
 
 use std::fs;
 use std::path::Path;
@@ -23,89 +24,89 @@ use crate::snapshots::{self, SnapshotFolder};
 use crate::validation;
 use crate::window::Window;
 
-/// A log under examination.
+/// A log that is open for read-only inspection.
 pub struct Inspection {
     folder: Arc<dyn Folder>,
     _lock: Box<dyn Lock>,
 }
 
-/// The parts of a log, in the order in which they are stored.
+/// An item passed to the callback of [`Inspection::walk`], in storage order.
 #[derive(Debug)]
 pub enum Part {
     /// The start of a segment.
     Segment(SegmentSummary),
-    /// A batch of that segment.
+    /// A batch of the most recent segment item.
     Batch(BatchSummary),
-    /// The rest of the segment cannot be shown, for this reason.
+    /// The error that prevents reading the rest of the segment.
     Unreadable(StorageError),
 }
 
-/// A segment.
+/// Header fields and size of a segment.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentSummary {
-    /// Its number.
+    /// Segment number.
     pub number: u64,
-    /// The length of its file.
+    /// File length in bytes.
     pub file_bytes: u64,
-    /// The number of its first batch.
+    /// Number of the segment's first batch.
     pub first_batch: u64,
-    /// The offset at which the previous segment ends.
+    /// Offset at which the previous segment ends.
     pub prev_end: u64,
-    /// The oldest segment that was needed when this one was begun.
+    /// Oldest segment that was still needed when this segment was started.
     pub oldest_needed: u64,
 }
 
-/// A batch of a segment.
+/// Position and operations of a batch.
 #[derive(Clone, Debug)]
 pub struct BatchSummary {
-    /// Its number.
+    /// Batch number.
     pub number: u64,
-    /// Its offset in the segment.
+    /// Offset in the segment.
     pub offset: u64,
-    /// Its length.
+    /// Length in bytes, including the header.
     pub bytes: u64,
-    /// Its changes.
+    /// Operations in the batch.
     pub ops: Vec<Op>,
 }
 
-/// The result of verifying a whole log.
+/// Result of verifying a whole log with [`Inspection::verify`].
 #[derive(Debug)]
 pub struct Verdict {
-    /// The store's id.
+    /// Store ID of the directory.
     pub store: StoreId,
-    /// Why no node would start from it although its content is sound: the folder was copied or moved.
+    /// The error that a node would report if the directory was copied or moved. The content is intact regardless.
     pub copied: Option<StorageError>,
-    /// The shape of the log; in the folder of a host, of that of group 0.
+    /// Log summary. In the directory of a host, the summary of group 0.
     pub outline: LogSummary,
-    /// The notes that the next start will report.
+    /// Warnings that the next start will report.
     pub notes: Vec<String>,
-    /// Whether the log ends with an unfinished batch, which the next start will cut. It was never acknowledged, so the log is clean
+    /// True if the log ends with a torn batch, which the next start will truncate. The batch was never acknowledged, so the log is intact
     /// without it.
     pub is_torn: bool,
-    /// The number of segments read.
+    /// Number of segments read.
     pub segments: usize,
-    /// The number of live entries, of all groups.
+    /// Number of live entries in all groups.
     pub entries: u64,
     logs: Logs,
 }
 
 impl Verdict {
-    /// The groups that have a log, 0 first: each with the id and the shape of its log.
+    /// Returns each group that has a log, with the log's store ID and summary. Group 0 comes first.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, StoreId, &LogSummary)> {
         self.logs.iter().map(|(id, log)| (id.group, id.store(self.store), &log.outline))
     }
 }
 
-/// The number of entries in a log.
+/// Returns the number of live entries in a log.
 pub(crate) fn entries_in(outline: &LogSummary) -> u64 {
     outline.runs().iter().map(|run| run.last.since(run.first.prev())).sum()
 }
 
 impl Inspection {
-    /// Opens the log in a folder for examination.
+    /// Opens the log in the directory `path` for inspection.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] while a node runs on it; [`StorageError::Unsupported`] if the folder holds no log.
+    /// [`StorageError::Locked`] while a node uses the directory; [`StorageError::Unsupported`] if the directory holds no log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let mut names = fs::read_dir(path).map_err(StorageError::io("cannot open", path))?.flatten();
@@ -118,10 +119,10 @@ impl Inspection {
         Ok(Self { folder: Arc::new(folder), _lock: lock })
     }
 
-    /// The number of bytes to read.
+    /// Returns the total size of the segment files in bytes.
     ///
     /// # Errors
-    /// [`StorageError`] when the size of a file cannot be read.
+    /// [`StorageError`] if the size of a file cannot be read.
     pub fn bytes(&self) -> Result<u64, StorageError> {
         let size = |seq: &u64| {
             let name = segment::file_name(*seq);
@@ -131,11 +132,11 @@ impl Inspection {
         recovery::list(&*self.folder)?.iter().map(size).sum()
     }
 
-    /// Hands over all segments in use, with their batches if `with_batches`, as far as they can be read. Only [`verify`](Self::verify)
-    /// checks whether the last segment ends correctly.
+    /// Calls `each` for every segment in use and, if `with_batches` is set, for every readable batch of group 0. Only
+    /// [`verify`](Self::verify) checks whether the last segment ends correctly.
     ///
     /// # Errors
-    /// [`StorageError`] when the folder cannot be read, or `each` returns one.
+    /// [`StorageError`] if the directory cannot be read, or if `each` fails.
     pub fn walk(
         &self,
         with_batches: bool,
@@ -144,10 +145,10 @@ impl Inspection {
         self.walk_group(GroupId::ZERO, with_batches, each)
     }
 
-    /// Like [`walk`](Self::walk), with the changes of this group. Batches that belong to other groups are left out.
+    /// Walks the log like [`walk`](Self::walk), with the operations of `group`. Batches of other groups are skipped.
     ///
     /// # Errors
-    /// As [`walk`](Self::walk).
+    /// See [`walk`](Self::walk).
     pub fn walk_group(
         &self,
         group: GroupId,
@@ -185,12 +186,14 @@ impl Inspection {
         Ok(())
     }
 
-    /// Reads everything, and accepts or refuses it like a start, with the same messages. Engine and state machine are not consulted. Like
-    /// a start, it does not check the own checksums of small entries that are stored together: [`entries`](Self::entries) does.
-    /// `progress` is called with the number of bytes read.
+    /// Reads the whole log, and accepts or rejects it with the same messages as a starting node. The engine and the state machine are not
+    /// consulted. `progress` is called with the number of bytes read.
+    ///
+    /// Like a starting node, this method skips the individual checksums of small entries that are stored together.
+    /// [`entries`](Self::entries) verifies those checksums.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error that a starting node would report.
     pub fn verify(&self, mut progress: impl FnMut(u64)) -> Result<Verdict, StartError> {
         let folder = &*self.folder;
         let found = look(folder, &mut progress);
@@ -219,10 +222,10 @@ impl Inspection {
         })
     }
 
-    /// The live entries of group 0, in ascending order.
+    /// Calls `entry` for each live entry of group 0, in ascending order.
     ///
     /// # Errors
-    /// [`StorageError`] when one cannot be read.
+    /// [`StorageError`] if an entry cannot be read.
     pub fn entries(
         &self,
         verdict: &Verdict,
@@ -231,10 +234,10 @@ impl Inspection {
         self.entries_of(verdict, GroupId::ZERO, entry)
     }
 
-    /// The live entries of a group, in ascending order.
+    /// Calls `entry` for each live entry of `group`, in ascending order.
     ///
     /// # Errors
-    /// [`StorageError`] when one cannot be read, or the group has no log here.
+    /// [`StorageError`] if an entry cannot be read, or if the group has no log in this directory.
     pub fn entries_of(
         &self,
         verdict: &Verdict,
@@ -250,18 +253,19 @@ pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
 };
 const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this folder" };
 
-/// Whether a file or folder with this name may be the remains of a log.
+/// Returns whether a file or directory called `name` may be part of a log.
 fn is_of_a_log(name: &str) -> bool {
     name == identity::FILE || name == snapshots::FOLDER || segment::seq_of(name).is_some()
 }
 
-/// What a start would find.
+/// Result of a read-only recovery.
 struct Found {
     owner: Owner,
     copied: Option<StorageError>,
     recovery: RecoveredLog,
 }
 
+/// Runs recovery without changing any file. A copied directory is recorded instead of rejected.
 fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, StorageError> {
     if !validation::is_there(folder)? {
         return Err(NO_LOG);
@@ -275,7 +279,8 @@ fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, Sto
     Ok(Found { owner, copied, recovery })
 }
 
-/// Hands over the batches of a segment. `end` is where the valid ones end, if it is not the last segment.
+/// Calls `each` for the batches of `group` in `segment`. `end` is the offset at which the valid batches end, or `None` for the last
+/// segment.
 fn walk_batches(
     folder: &dyn Folder,
     (segment, group): (&Segment, GroupId),

@@ -1,9 +1,9 @@
-//! A thread for blocking file work, so that no runtime ever waits for a disk.
+//! A thread for blocking file I/O, so that no async runtime waits for the disk.
 //!
-//! It is a thread of its own, not part of a runtime's blocking pool. So the store runs under any executor, and a full pool never delays a
-//! node's log.
+//! The thread is dedicated rather than taken from a runtime's blocking pool. The storage therefore runs under any executor, and an
+//! exhausted pool never delays the log.
 //!
-//! A panic does not end the thread and leaves no caller waiting: it becomes an error with the panic's message.
+//! A panic in a job becomes an error with the panic's message. The thread keeps running, and no caller is left waiting.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,22 +19,22 @@ use crate::shared::Shared;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs jobs one after the other, in order. Clones share the thread, which ends with the last of them.
+/// Runs jobs sequentially in submission order. Clones share the thread, which exits when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct IoThread {
-    /// `None` to run each job at once in the caller's thread: for simulation, which allows no concurrency.
+    /// Job queue of the thread. `None` runs each job immediately on the calling thread, for deterministic simulation.
     thread: Option<mpsc::Sender<Job>>,
     folder: Arc<Path>,
     shared: Arc<Shared>,
 }
 
 impl IoThread {
-    /// Runs jobs on the calling thread, for the log in `folder`.
+    /// Creates an instance that runs jobs on the calling thread. `folder` is only used in error messages.
     pub(crate) fn inline(folder: &Path, shared: &Arc<Shared>) -> Self {
         Self { thread: None, folder: folder.into(), shared: shared.clone() }
     }
 
-    /// Runs jobs on a thread of its own.
+    /// Spawns a thread called `name` that runs the jobs.
     pub(crate) fn spawn(name: &str, folder: &Path, shared: &Arc<Shared>) -> Result<Self, StorageError> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let run = move || queue.into_iter().for_each(|job| job());
@@ -50,7 +50,7 @@ impl IoThread {
     fn hand_over(&self, job: impl FnOnce() + Send + 'static) {
         match &self.thread {
             None => job(),
-            // The thread lives as long as any `IoThread` that can send to it.
+            // The send cannot fail: the thread lives as long as any sender.
             Some(jobs) => {
                 let span = Span::current();
                 drop(jobs.send(Box::new(move || span.in_scope(job))));
@@ -58,7 +58,7 @@ impl IoThread {
         }
     }
 
-    /// Runs a job without waiting for it. The log depends on it all the same, and fails if the job panics.
+    /// Queues a job without waiting for it. If the job panics, the log fails.
     pub(crate) fn post(&self, job: impl FnOnce() + Send + 'static) {
         let (folder, shared) = (self.folder.clone(), self.shared.clone());
         self.hand_over(move || {
@@ -70,6 +70,7 @@ impl IoThread {
         });
     }
 
+    /// Runs a job and returns its result. A panic is returned as an error.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
@@ -77,7 +78,7 @@ impl IoThread {
         let (answer, result) = oneshot::channel();
         let folder = self.folder.clone();
         self.hand_over(move || {
-            // The caller may have been dropped.
+            // The caller's future may have been dropped.
             let _ = answer.send(guard(&folder, job));
         });
         result.await.unwrap_or(Err(StorageError::Poisoned))
@@ -89,12 +90,12 @@ impl IoThread {
         self.hand_over(move || {
             let _ = done.send(());
         });
-        // An error means that the thread has ended, and with it all jobs.
+        // An error means that the thread has exited, so no job is left.
         let _ = wait.recv();
     }
 }
 
-/// Does some work on the log in `folder`. A panic becomes an error with the panic's message.
+/// Runs `work`, and converts a panic into an error that names `folder` and the panic's message.
 pub(crate) fn guard<T>(
     folder: &Path,
     work: impl FnOnce() -> Result<T, StorageError>,

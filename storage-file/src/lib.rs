@@ -1,5 +1,6 @@
-//! A durable log in a folder: a segmented write-ahead log with the hard state in the same stream, and snapshots beside
-//! it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage); [`SharedFileLog`] keeps the logs of many groups in the same files.
+//! A durable log in a directory: a segmented write-ahead log that also holds the hard state, with snapshots beside it. [`FileLog`]
+//! implements [`LogStorage`](consensus_api::LogStorage). [`SharedFileLog`] keeps the logs of many groups in the same files.
+//! [`FileLogConfig`] configures both.
 //!
 //! ```
 //! use consensus_api::{
@@ -26,7 +27,7 @@
 //! # }
 //! ```
 //!
-//! # The files
+//! # Files
 //!
 //! ```text
 //! LOCK                      keeps a second process out
@@ -38,7 +39,7 @@
 //! snapshots/7-…/….snap       that of group 7, on a host
 //! ```
 //!
-//! `docs/log-format.md` specifies their bytes.
+//! `docs/log-format.md` specifies the encoding.
 //!
 //! # How a write becomes durable
 //!
@@ -47,64 +48,72 @@
 //!                                                                                ─► wake the owner, once
 //! ```
 //!
-//! A batch is encoded when it is submitted, while its entries are in the cache. During a sync the next batches queue up, and then go out
-//! together: that is the group commit, without any timer. Another thread fills segments with zeros beforehand, so that a sync writes only
-//! data and no file metadata, and a new segment costs the log only a header. It works in small pieces at the pace of the log, so that the
-//! disk is never busy with it for long. Segment files that a compaction frees are reused.
+//! A batch is encoded on submission, while its entries are in the CPU cache. Batches that queue up during a sync are written together:
+//! group commit without a timer. A background thread preallocates the next segment (the *spare*) by filling it with zeros. A sync
+//! therefore writes no file metadata, and rotating to a new segment costs only a header. Preallocation proceeds in small chunks at the
+//! log's write rate, so it never occupies the disk for long. Segment files freed by a compaction are recycled.
 //!
-//! A program without an async runtime that only waits for a batch can write it in its own thread, which saves two wake-ups:
-//! [`FileLog::submit_and_wait`].
+//! A program without an async runtime can write a batch on its own thread with [`FileLog::submit_and_wait`], which saves 2 wake-ups.
 //!
 //! # Recovery after a crash
 //!
-//! A crash may leave the end of the log torn: any mixture of written and unwritten sectors of the last writes. These were never reported
-//! durable, so they are cut. But damage to *acknowledged* data looks just the same, and cutting it would forget votes and committed
-//! entries. Recovery tells the two apart **by proof**: each batch states the last batch that was durable when it was written, and an idle
-//! log marks its end in the same way. It is damage if anything after an invalid batch proves that the batch was durable, or if the batch
-//! is not in the last segment. Then [`StorageError::Corrupt`](consensus_api::StorageError::Corrupt) names the file, the offset and the
-//! entries, and nothing on disk is changed. One case remains: damage to the very last group before a power failure, within the 20 ms
-//! before it is marked, is taken for a torn write.
+//! A crash may leave a torn tail: any mixture of written and unwritten sectors of the last writes. Those writes were never reported
+//! durable, so recovery truncates them. Damage to *acknowledged* data looks the same, but truncating it would lose votes and committed
+//! entries.
 //!
-//! A node whose log is damaged can rejoin its cluster without it: [`RecoveryMode::Quarantine`].
+//! Recovery distinguishes the two cases by evidence in the log. Each batch records the last batch that was durable when it was written,
+//! and an idle log writes an end marker with the same information. An invalid batch is damage if a later batch records it as durable, or
+//! if it is not in the last segment. [`StorageError::Corrupt`](consensus_api::StorageError::Corrupt) then names the file, the offset and
+//! the entries, and nothing on disk is changed. One case remains ambiguous: if the power fails within the 20 ms before the end marker is
+//! written, damage to the very last write is treated as a torn write.
 //!
-//! `docs/storage-errors.md` explains each message and its remedy. The operator chooses it with a [`RecoveryMode`].
+//! A node whose log is damaged can rejoin its cluster without the log: see [`RecoveryMode::Quarantine`].
 //!
-//! Nothing is ever written after a torn end: after a start the log continues in a new file. Either that follows the last segment, and
-//! its header states where that one ends. Or it replaces the last segment, with a copy of its content, if that is small. Some file
-//! systems, such as FAT, cannot replace a file safely. There the log continues in the last segment, if its end is not torn. So frequent
-//! starts do not accumulate files.
+//! `docs/storage-errors.md` explains each message and its remedy. The operator selects a remedy with a [`RecoveryMode`].
+//!
+//! Nothing is ever written after a torn tail, because the log continues in a new file after a start. The new file either follows the last
+//! segment and records where that segment ends, or replaces a small last segment with a copy of its content. Some file systems, such as
+//! FAT, cannot replace a file safely. On those, the log continues in the last segment unless the tail is torn. Frequent restarts
+//! therefore do not accumulate files.
 //!
 //! # When the disk fails
 //!
-//! After a failed write or sync the state of the disk is unknown, and another sync may report success for lost data. So the log is
+//! After a failed write or sync the state of the disk is unknown, and another sync may report success for lost data. The log is therefore
 //! *poisoned*: it reports the error once, and then fails every call with [`Poisoned`](consensus_api::StorageError::Poisoned) until it is
-//! opened again. Opening first writes the end of the log again and syncs it, and only then validates it.
+//! reopened. Reopening rewrites and syncs the end of the log before the node relies on it.
 //!
-//! A **full disk** is no failure, because space is allocated before it is written to. [`room`](consensus_api::LogStorage::room) reports
-//! when there is no space for the segment after next, and again when the last segment nears its end. Batches submitted after that wait,
-//! in order. A compaction needs no new file, and the files that it frees are reused. Up to four are kept for that, until a snapshot or a
-//! batch longer than a segment needs their space. File systems that never write in place, such as btrfs, may have no space all the same;
-//! then the write is retried until they do. Entries leave the end of a segment to hard state and compactions. But these still wait behind
-//! a waiting entry, because a log is written in order.
+//! A **full disk** is not a failure, because space is allocated before it is written to. [`room`](consensus_api::LogStorage::room)
+//! reports when there is no space for the segment after next, and again when the last segment is nearly full. Batches that do not fit
+//! wait in order. A compaction needs no new file, and the files that it frees are recycled. Up to 4 such files are kept, until a snapshot
+//! or a batch larger than a segment needs their space. Copy-on-write file systems such as btrfs may run out of space even for an
+//! overwrite; the write is then retried until it succeeds. The end of each segment is reserved for hard state and compactions. These
+//! still queue behind a waiting entry, because the log is written in order.
 //!
 //! # Assumptions
 //!
-//! A sector of 512 bytes is written completely or not at all, and a sync that reports success is durable. Unix only, for positional reads
-//! and writes.
+//! A sector of 512 bytes is written atomically, and data is durable once a sync reports success. The crate needs Unix, for positional
+//! reads and writes.
 //!
 //! # The tool
 //!
-//! The feature `tool` adds `quorate-log`, which verifies, shows and exports the log of a stopped node: `cargo run -p quorate-storage-file
-//! --features tool --bin quorate-log -- --help`. It opens nothing for writing, so it also works on a disk that was remounted read-only.
+//! The feature `tool` adds `quorate-log`, which verifies, inspects and exports the log of a stopped node:
+//! `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`. The tool opens nothing for writing, so it also works
+//! on a disk that was remounted read-only.
 //!
-//! # Modules
+//! # Source layout
 //!
-//! * File layer: `disk`; for tests, with the feature `test-disks`, `simulated`, which loses unsynced data, and `faulty`, which injects faults.
-//! * Accepting or refusing a folder: `validation`, with `copy_guard` and `aside`.
-//! * Byte forms: `operation`, `batch`, `segment`, `identity`, `snapshot_file`.
-//! * Writing: `write_group`, `queue` and `parts` take batches in; `writer_thread`, `writer`, `spare` and `recycled` write them.
-//! * Recovery: `window`, `scan`, `contents`, `recovery`, `attach`. Reading: `logs`, `extents`, `reader`. Examination: `inspect`, `read_only`.
-//! * Interface: `log`, `groups`, `config`, `snapshots`.
+//! Each layer uses only the layers listed before it.
+//!
+//! * `disk`: the file system abstraction. The feature `test-disks` adds `simulated`, which loses unsynced data, and `faulty`, which
+//!   injects faults.
+//! * `format`: the encoding of operations, batches, segments, `IDENTITY` and `PLACE`.
+//! * `index`: the in-memory summary and entry index of each log.
+//! * `shared`, `io_thread`, `reader`: state shared between threads, background I/O, and reads.
+//! * `recovery`: reads the segments, and distinguishes a torn tail from damage.
+//! * `write`: the queue, group commit, segment rotation, preallocation and recycling.
+//! * `snapshots`: snapshot files.
+//! * `startup`: validates the directory, applies the recovery mode, and starts the writer.
+//! * `log`, `groups`, `inspect`, `tool`: the public interfaces.
 
 mod aside;
 mod attach;

@@ -1,4 +1,4 @@
-//! [`FileLog`]: the public interface of the log.
+//! [`FileLog`]: the [`LogStorage`] of a single group.
 
 use std::fmt;
 use std::io;
@@ -25,20 +25,17 @@ use crate::validation::RecoveryMode;
 use crate::writer::Resources;
 use crate::writer_thread::WriterThread;
 
-/// The largest batch.
+/// Maximum total size of the entries in one batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
-/// Options of a [`FileLog`], for programs that set every field. That is why no field can be added here: [`FileLogConfig`] has all
-/// options.
+/// Former configuration of a [`FileLog`]. Programs set every field, so no field can be added. [`FileLogConfig`] has all options.
 #[derive(Clone, Copy, Debug)]
 pub struct FileLogOptions {
-    /// The length of a segment: 64 MiB by default, at least 8 KiB. Large segments are begun less often; small ones free their space
-    /// sooner after a compaction. A batch that is larger extends its segment.
+    /// Size of a segment file in bytes: 64 MiB by default. Values below 8 KiB are raised to 8 KiB.
     pub segment_bytes: u64,
-    /// Do all file work in the polling thread: for a simulator, which needs the same operations in the same order in each run. Off by
-    /// default.
+    /// Runs all file I/O on the polling thread, for deterministic simulation. Off by default.
     pub inline: bool,
-    /// What the operator confirms after a log was refused. Nothing by default.
+    /// Recovery mode. [`RecoveryMode::Strict`] by default.
     pub confirmed: RecoveryMode,
 }
 
@@ -48,42 +45,40 @@ impl Default for FileLogOptions {
     }
 }
 
-/// A durable log in a folder. See the [crate's page](crate).
+/// A durable write-ahead log in a directory. The [crate documentation](crate) describes its guarantees.
 ///
-/// Dropping it writes the queued batches, marks the end of the log and unlocks the folder; it may block for a sync.
+/// Dropping the log writes the queued batches and an end marker, and unlocks the directory. The drop may block for a sync.
 pub struct FileLog {
     pub(crate) resources: Resources,
     config: FileLogConfig,
     pub(crate) queue: Arc<Queue>,
     reads: IoThread,
-    /// Writes the log; `None` until it is attached.
+    /// `None` until the log is attached.
     pub(crate) writer_thread: Option<WriterThread>,
+    /// Counter that gives temporary snapshot files unique names.
     snapshots_begun: Arc<AtomicU64>,
-    /// The last field, so that the folder is unlocked after all work has ended.
+    /// Declared last, so that the directory is unlocked after all I/O has ended.
     _lock: Box<dyn Lock>,
 }
 
 impl FileLog {
-    /// Opens the log in the folder `path`, which is created if missing, and locks it.
+    /// Opens and locks the log in the directory `path`, with the default configuration. Creates the directory if it is missing.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] if another process has it open; [`StorageError::Io`] if it cannot be created.
+    /// [`StorageError::Locked`] if another process has the log open; [`StorageError::Io`] if the directory cannot be created.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_with(path, FileLogOptions::default())
     }
 
-    /// Like [`open`](Self::open), with options.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
+    /// Former form of [`open_with_config`](Self::open_with_config).
     pub fn open_with(path: impl AsRef<Path>, options: FileLogOptions) -> Result<Self, StorageError> {
         Self::open_with_config(path, options.into())
     }
 
-    /// Like [`open`](Self::open), with all options.
+    /// Opens and locks the log in the directory `path`, with `config`. Creates the directory if it is missing.
     ///
     /// # Errors
-    /// As [`open`](Self::open); [`StorageError::Io`] if an option is out of its range.
+    /// The errors of [`open`](Self::open); [`StorageError::Io`] if an option is out of range.
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let folder = RealFolder::open_with(path, config.owner_only)
@@ -91,18 +86,15 @@ impl FileLog {
         Self::open_in_with_config(Arc::new(folder), config)
     }
 
-    /// As [`open_with`](Self::open_with), on any file layer: such as that of tests, which loses what was not synced.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
+    /// Former form of [`open_in_with_config`](Self::open_in_with_config).
     pub fn open_in(folder: Arc<dyn Folder>, options: FileLogOptions) -> Result<Self, StorageError> {
         Self::open_in_with_config(folder, options.into())
     }
 
-    /// Like [`open_with_config`](Self::open_with_config), on any file layer.
+    /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with `config`.
     ///
     /// # Errors
-    /// As [`open_with_config`](Self::open_with_config).
+    /// See [`open_with_config`](Self::open_with_config).
     pub fn open_in_with_config(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
         let path = folder.path().to_owned();
         let checked = config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error));
@@ -136,16 +128,17 @@ impl FileLog {
         })
     }
 
-    /// Submits a batch, and returns once it and all earlier ones are durable. For a program that has nothing else to do until then: this
-    /// thread writes and syncs, which saves two wake-ups per batch. It blocks, so do not call it in an async task. While the disk is full
-    /// it waits; [`room`](LogStorage::room) tells beforehand.
+    /// Submits a batch and blocks until the batch and all earlier batches are durable. Do not call this method in an async task.
+    ///
+    /// The calling thread writes and syncs, which saves 2 wake-ups per batch. While the disk is full the call waits; check
+    /// [`room`](LogStorage::room) beforehand to avoid that.
     ///
     /// # Errors
-    /// As [`submit`](LogStorage::submit) and [`poll_durable`](LogStorage::poll_durable).
+    /// The errors of [`submit`](LogStorage::submit) and [`poll_durable`](LogStorage::poll_durable).
     pub fn submit_and_wait(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writer_thread = self.writer_thread_for(&batch)?;
         self.queue.push(seq, None, &batch, self.resources.shared.seed());
-        // Dropped before the sync: afterwards the entries would no longer be in the processor's cache.
+        // Drop the entries before the sync, while they are still in the CPU cache.
         drop(batch);
         loop {
             writer_thread.write_beside_thread();
@@ -156,7 +149,7 @@ impl FileLog {
         }
     }
 
-    /// Attaches the folder. One with the logs of several groups is refused unless the caller `takes_groups`.
+    /// Recovers the log and starts the writer. A directory with several groups is rejected unless `allows_groups` is set.
     pub(crate) fn attach_logs(
         &mut self,
         identity: &Identity,
@@ -177,6 +170,7 @@ impl FileLog {
         Ok(recovered)
     }
 
+    /// Returns the snapshot storage of group 0.
     pub(crate) fn file_snapshots(&self) -> FileSnapshots {
         FileSnapshots {
             home: SnapshotFolder::new(self.resources.folder.clone(), None),
@@ -186,7 +180,7 @@ impl FileLog {
         }
     }
 
-    /// The writer thread for this batch, unless it must be refused.
+    /// Returns the writer thread if the log accepts `batch`. An invalid batch poisons the log.
     fn writer_thread_for(&self, batch: &Batch) -> Result<&WriterThread, StorageError> {
         let writer_thread = self.writer_thread.as_ref().ok_or(NOT_ATTACHED)?;
         if self.resources.shared.is_failed() {
@@ -198,6 +192,7 @@ impl FileLog {
     }
 }
 
+/// Name of the lock file that excludes other processes.
 pub(crate) const LOCK: &str = "LOCK";
 
 impl LogStorage for FileLog {
@@ -234,7 +229,8 @@ impl LogStorage for FileLog {
     fn room(&self) -> DiskSpace {
         let room = self.resources.shared.room();
         if room != DiskSpace::Ample {
-            // The writer may have fallen asleep before the disk was found full, and no batch comes while requests are refused.
+            // The writer thread may have gone to sleep before the disk was found full, and no batch wakes it while the node rejects
+            // requests.
             self.queue.wake_for_deadline();
         }
         room
@@ -257,7 +253,7 @@ impl LogStorage for FileLog {
 pub(crate) const NOT_ATTACHED: StorageError =
     StorageError::Unsupported { what: "a log must be attached before it is used" };
 
-/// Why a start would misread the batch, if it would.
+/// Returns the reason why `batch` must be rejected, if recovery could not read it back.
 pub(crate) fn refusal(batch: &Batch) -> Option<&'static str> {
     let mut bytes = 0;
     for op in batch.ops() {

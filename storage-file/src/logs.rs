@@ -1,4 +1,4 @@
-//! [`Logs`]: the shape and the index of every log in a folder. A folder of a single node has one, that of group 0.
+//! [`Logs`]: the summary and entry index of every log in a data directory. A single node has only the log of group 0.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,29 +12,30 @@ use crate::operation::{LogId, LogOp};
 use crate::parts::Part;
 use crate::segment::Segment;
 
-/// What is known of one log without reading it.
+/// In-memory state of one group's log.
 #[derive(Default, Debug)]
 pub(crate) struct Log {
+    /// See [`LogId::number`].
     number: u64,
     pub(crate) outline: LogSummary,
     pub(crate) extents: Extents,
 }
 
-/// The logs of a folder, by group.
+/// The logs of a data directory, by group.
 #[derive(Default, Debug)]
 pub(crate) struct Logs {
-    /// Group 0, which always exists.
+    /// Log of group 0, which always exists.
     pub(crate) first: Log,
-    /// One table, whereas the nodes of a tree would each lie in another page.
+    /// Logs of the other groups. A hash table, because each node of a tree would be in another memory page.
     others: HashMap<GroupId, Box<Log>>,
-    /// Grows with each removal, and is at least the number of every log.
+    /// Removal counter. Increases with each removal, and is at least the number of every log.
     removals: u64,
-    /// The log of the last entry in the index.
+    /// Log of the entry that was indexed last.
     last_put: LogId,
 }
 
 impl Logs {
-    /// Whether the folder has ever had another log than that of group 0.
+    /// Returns whether the directory has ever had a group other than 0.
     pub(crate) fn is_shared(&self) -> bool {
         !self.others.is_empty() || self.removals > 0
     }
@@ -58,7 +59,7 @@ impl Logs {
         self.others.get_mut(&id.group).map(|log| &mut **log).filter(|log| log.number == id.number)
     }
 
-    /// All logs, by group.
+    /// Returns all logs, sorted by group.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &Log)> {
         let others =
             self.others.iter().map(|(group, log)| (LogId { group: *group, number: log.number }, &**log));
@@ -67,7 +68,7 @@ impl Logs {
         [(LogId::FIRST, &self.first)].into_iter().chain(others)
     }
 
-    /// Applies the parts of a batch to the summaries, and creates and removes logs.
+    /// Applies the parts of a batch to the log summaries, and creates and removes logs.
     pub(crate) fn summarize(&mut self, parts: &[Part]) {
         for section in sections(parts) {
             let log = match section.first() {
@@ -82,7 +83,8 @@ impl Logs {
         }
     }
 
-    /// Makes the entries of a batch visible to readers, after [`summarize`](Self::summarize). Its body begins at `body_at`.
+    /// Makes the entries of a batch visible to readers. Call after [`summarize`](Self::summarize). `body_at` is the offset of the batch
+    /// body in `segment`.
     pub(crate) fn index(&mut self, parts: &[Part], body_at: u64, segment: &Arc<Segment>) {
         for section in sections(parts) {
             let id =
@@ -92,7 +94,7 @@ impl Logs {
             if section.iter().any(Part::has_entries) {
                 self.last_put = id;
             }
-            // A later batch may have removed it.
+            // A later batch may have removed the log.
             let Some(log) = self.get_mut(id) else { continue };
             if !adjoins {
                 log.extents.interrupt();
@@ -101,7 +103,8 @@ impl Logs {
         }
     }
 
-    /// Adds the content of a segment. Section by section, so that shape and index agree even if a log ends and begins again in it.
+    /// Applies the parts of a recovered segment. Works section by section, so that summary and index agree even if a log is removed and
+    /// recreated within the segment.
     pub(crate) fn replay(&mut self, parts: &[Part], segment: &Arc<Segment>) {
         for section in sections(parts) {
             self.summarize(section);
@@ -109,17 +112,18 @@ impl Logs {
         }
     }
 
-    /// Forgets the entries in a segment, because they have moved to another file.
+    /// Removes the entries in `segment` from the index, after they have moved to another file.
     pub(crate) fn forget(&mut self, segment: u64) {
         self.first.extents.forget(segment);
         self.others.values_mut().for_each(|log| log.extents.forget(segment));
     }
 
+    /// Returns the log `id`. Creates an empty log if the group has no log with that number.
     fn select(&mut self, id: LogId) -> &mut Log {
         if id == LogId::FIRST {
             return &mut self.first;
         }
-        // Its number may count a removal that a crash has undone. Its own removal must lead to a higher one.
+        // The log's number may count a removal that a crash has undone. Removing this log must still yield a higher number.
         self.removals = self.removals.max(id.number);
         let log = self.others.entry(id.group).or_default();
         if log.number != id.number {
@@ -135,7 +139,7 @@ impl Logs {
         self.removals = self.removals.max(removals);
     }
 
-    /// What each segment repeats, so that older ones can be removed.
+    /// Returns the checkpoint that begins each segment: all state except entries, so that older segments can be removed.
     pub(crate) fn head(&self) -> Vec<Section> {
         let mut head = Vec::new();
         for (id, log) in self.iter() {
@@ -155,12 +159,12 @@ impl Logs {
     }
 }
 
-/// Splits parts before each one that names a log.
+/// Splits `parts` before each [`Part::Log`], so that each slice belongs to one log.
 fn sections(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
     parts.chunk_by(|_, next| !matches!(next, Part::Log(_)))
 }
 
-/// All of a log but its entries.
+/// Returns the operations that restore a log's hard state, snapshot mark, compaction point and watermark.
 fn repeated(outline: &LogSummary) -> Vec<Op> {
     let mut ops = Vec::new();
     ops.extend(outline.hard_state.clone().map(Op::HardState));

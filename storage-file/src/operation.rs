@@ -1,8 +1,8 @@
-//! The byte form of one operation of a batch: a 16-byte header and a payload, padded to 8 bytes.
+//! Encoding of one operation in a batch: a 16-byte header and a payload, padded to 8 bytes.
 //!
-//! Each operation is checked on its own, so that a reader can fetch a few entries out of a large batch. Large bodies are not hashed
-//! again, because each entry has its own checksum from the node that proposed it. Many small entries share one checksum, so that a start
-//! need not check each of them.
+//! Each operation has its own checksum, so that a reader can fetch a few entries from a large batch. Large entry bodies are not hashed
+//! again, because each entry carries a checksum from the node that proposed it. A run of small entries shares one checksum, so that
+//! recovery need not verify each entry.
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
@@ -16,11 +16,12 @@ use consensus_api::{
 use crate::extents::EXTENT_BYTES_MAX;
 
 pub(crate) const HEADER_BYTES: usize = 16;
-/// The largest size of entries that share an operation, with its header and padding: a reader fetches all of them.
+/// Maximum payload in bytes of an operation that holds several entries. With its header the operation fits into an extent, because a
+/// reader fetches all of it.
 const RUN_BYTES_MAX: usize = EXTENT_BYTES_MAX as usize - HEADER_BYTES;
 
-/// Entries that share an operation and have at least this average size are checked by their own checksums. For a start, the overhead of
-/// checking one entry is about that of hashing this many bytes.
+/// Average entry size in bytes from which a run of entries is verified by the entries' own checksums. During recovery, the overhead of
+/// verifying one entry is about the cost of hashing 128 bytes.
 const OWN_CHECKSUM_BYTES_MIN: usize = 128;
 
 const PUT: u8 = 1;
@@ -32,35 +33,35 @@ const WATERMARK: u8 = 6;
 const SELECT: u8 = 7;
 const REMOVE: u8 = 8;
 
-/// The size of a [`LogOp`], header and padding included.
+/// Encoded size of a [`LogOp`] in bytes, including header and padding.
 pub(crate) const LOG_OP_BYTES: usize = 32;
 
-/// No folder ever removes more logs, so a higher number is not genuine.
+/// Highest valid log number. No directory removes this many logs.
 const LOG_NUMBER_MAX: u64 = u64::MAX >> 1;
 
-/// One of the logs in a folder.
+/// Identifies one log in a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct LogId {
     pub(crate) group: GroupId,
-    /// How many logs had been removed when it was created. That tells it from earlier logs of its group.
+    /// Value of the removal counter when the log was created. Distinguishes the log from earlier logs of the same group.
     pub(crate) number: u64,
 }
 
 impl LogId {
-    /// The log of group 0, which every batch begins in.
+    /// The log of group 0, which is selected at the start of every batch.
     pub(crate) const FIRST: Self = Self { group: GroupId::ZERO, number: 0 };
 
-    /// What must precede the operations of this log in a batch.
+    /// Returns the operation that must precede this log's operations in a batch, or `None` for group 0.
     pub(crate) fn selection(self) -> Option<LogOp> {
         (self != Self::FIRST).then_some(LogOp::Select(self))
     }
 
-    /// The id of this log in a folder with this id.
+    /// Derives the log's store ID from the store ID of its directory.
     pub(crate) fn store(self, of_folder: StoreId) -> StoreId {
         StoreId(of_folder.0 ^ (u128::from(self.number) << 32 | u128::from(self.group.0)))
     }
 
-    /// The reverse of [`store`](Self::store). `None` for a log of another folder.
+    /// Inverts [`store`](Self::store). Returns `None` if `store` belongs to another directory.
     pub(crate) fn of_store(store: StoreId, of_folder: StoreId) -> Option<Self> {
         let bits = store.0 ^ of_folder.0;
         Some(Self { group: GroupId(bits as u32), number: u64::try_from(bits >> 32).ok()? })
@@ -72,12 +73,12 @@ impl LogId {
     }
 }
 
-/// An operation about a whole log.
+/// An operation that selects or removes a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogOp {
-    /// The following operations of the batch belong to this log, which exists from now on.
+    /// Selects the log for the following operations of the batch, and creates the log if it does not exist.
     Select(LogId),
-    /// The log of this group is gone, unless it is group 0; and so many were removed in all. The following operations belong to group 0.
+    /// Removes the log of `group`, unless `group` is 0, and records the removal counter. The following operations belong to group 0.
     Remove { group: GroupId, removals: u64 },
 }
 
@@ -105,7 +106,7 @@ impl LogOp {
     }
 }
 
-/// The size of an operation by itself, header and padding included. Entries that share an operation take less.
+/// Returns the encoded size of `op` in bytes, including header and padding. Entries that share an operation take less.
 pub(crate) fn encoded_len(op: &Op) -> usize {
     let payload = match op {
         Op::Put(entry) => entry.record_len(),
@@ -117,8 +118,8 @@ pub(crate) fn encoded_len(op: &Op) -> usize {
     (HEADER_BYTES + payload).next_multiple_of(8)
 }
 
-/// Appends `op`. If it is an entry, appends as many of the next ones, from the front of `behind`, as may share the operation, and returns
-/// their number. The checksum is valid in a segment with this seed.
+/// Appends `op` to `out`, with checksums for a segment with `seed`. If `op` is an entry, also appends the entries at the front of
+/// `following` that can share the operation. Returns the number of operations taken from `following`.
 pub(crate) fn encode(op: &Op, behind: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
     match op {
         Op::Put(entry) => return encode_entries(entry, behind, seed, out),
@@ -159,6 +160,7 @@ fn encode_other(kind: u8, payload: &[u8], seed: Seed, out: &mut Vec<u8>) {
     out.resize(out.len().next_multiple_of(8), 0);
 }
 
+/// Encodes an index and a generation.
 fn position(index: Index, generation: Generation) -> [u8; 24] {
     let mut bytes = [0; 24];
     let mut out = &mut bytes[..];
@@ -167,7 +169,7 @@ fn position(index: Index, generation: Generation) -> [u8; 24] {
     bytes
 }
 
-/// Recomputes the checksum of the encoded operation at the front of `bytes` for a segment with this seed. Returns its length.
+/// Recomputes the checksum of the encoded operation at the front of `bytes` for a segment with `seed`. Returns the operation's length.
 pub(crate) fn seed_again(bytes: &mut [u8], seed: Seed) -> usize {
     let (header, payload) = bytes.split_at_mut(HEADER_BYTES);
     let read = Header(std::array::from_fn(|at| header[at]));
@@ -175,7 +177,7 @@ pub(crate) fn seed_again(bytes: &mut [u8], seed: Seed) -> usize {
     read.whole_len()
 }
 
-/// The start value of all checksums in a segment: the hash of its salt.
+/// Initial value of all checksums in a segment: the CRC of the segment's salt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seed(pub(crate) u32);
 
@@ -185,6 +187,7 @@ impl Seed {
     }
 }
 
+/// Encoded operation header. See "Operations" in `docs/log-format.md`.
 struct Header([u8; HEADER_BYTES]);
 
 impl Header {
@@ -195,7 +198,8 @@ impl Header {
         header
     }
 
-    /// Sets the number of entries after the first, and their joint checksum, which covers what [`seal`](Self::seal) does not.
+    /// Sets the number of entries after the first, and the joint checksum. The joint checksum covers the payload that the header checksum
+    /// does not.
     fn join<'a>(&mut self, further: u16, entries: impl Iterator<Item = &'a Entry>, payload: &[u8]) {
         let has_own_checksums = payload.len() / (usize::from(further) + 1) >= OWN_CHECKSUM_BYTES_MIN;
         let joint = if has_own_checksums {
@@ -210,7 +214,7 @@ impl Header {
         self.0[12..].copy_from_slice(&joint.to_le_bytes());
     }
 
-    /// Computes the joint checksum of the entries from their payload. The error names the first damaged entry.
+    /// Computes the joint checksum of the entries in `payload`. The error names the first damaged entry.
     fn joint_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
         let has_own_checksums = self.0[1] != 0;
         if has_own_checksums {
@@ -224,6 +228,7 @@ impl Header {
         self.0[0]
     }
 
+    /// Returns the number of entries after the first.
     const fn further(&self) -> u16 {
         u16::from_le_bytes([self.0[2], self.0[3]])
     }
@@ -236,17 +241,18 @@ impl Header {
         u32::from_le_bytes([self.0[at], self.0[at + 1], self.0[at + 2], self.0[at + 3]])
     }
 
+    /// Returns the operation's length in bytes, including header and padding.
     const fn whole_len(&self) -> usize {
         (HEADER_BYTES + self.payload_len()).next_multiple_of(8)
     }
 
-    /// The length of the payload's part that the header's checksum covers.
+    /// Returns the length of the payload prefix that the header checksum covers.
     const fn guarded_len(&self) -> usize {
         let len = self.payload_len();
         if self.kind() == PUT && len > record::HEADER_BYTES { record::HEADER_BYTES } else { len }
     }
 
-    /// The header with its checksum for a segment with this seed.
+    /// Returns the header bytes with the checksum for a segment with `seed`.
     fn seal(&self, seed: Seed, payload: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = self.0;
         bytes[8..12].copy_from_slice(&self.checksum(seed, payload).to_le_bytes());
@@ -255,7 +261,7 @@ impl Header {
 
     fn checksum(&self, seed: Seed, payload: &[u8]) -> u32 {
         let guarded = &payload[..self.guarded_len()];
-        // Hashing one piece is faster than two, and nearly all have this length.
+        // Hashing one buffer is faster than hashing two, and nearly all operations have this length.
         let checksum = if let Ok(guarded) = <&[u8; record::HEADER_BYTES]>::try_from(guarded) {
             let mut piece = Piece([0; 8 + record::HEADER_BYTES]);
             piece.0[..8].copy_from_slice(&self.0[..8]);
@@ -268,11 +274,11 @@ impl Header {
     }
 }
 
-/// Aligned, so that the processor hashes eight bytes at once from the start.
+/// Checksum input, aligned so that the CPU hashes 8 bytes at a time from the start.
 #[repr(align(8))]
 struct Piece([u8; 8 + record::HEADER_BYTES]);
 
-/// An operation, borrowed from the log's bytes.
+/// A decoded operation. Entries borrow from the segment's bytes.
 #[derive(Debug)]
 pub(crate) enum Placed<'a> {
     Put(Run<'a>),
@@ -281,7 +287,7 @@ pub(crate) enum Placed<'a> {
 }
 
 impl Placed<'_> {
-    /// Its changes, one per entry, with copied bodies.
+    /// Converts the operation into one [`Op`] per entry, and copies the entry bodies.
     #[cfg(feature = "tool")]
     pub(crate) fn into_ops(self) -> Vec<Result<Op, String>> {
         match self {
@@ -295,7 +301,7 @@ impl Placed<'_> {
     }
 }
 
-/// Reads the operation at the front of `bytes`, and returns it with its length. The error describes the problem.
+/// Decodes the operation at the front of `bytes`, and returns it with its length. The error describes the fault.
 #[inline]
 pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(Placed<'_>, usize), String> {
     let (header, payload) = take(bytes, seed)?;
@@ -314,7 +320,7 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(Placed<'_>, usize), St
     Ok((Placed::Put(entries), taken))
 }
 
-/// The length of the operation at the front of `bytes` if all its checksums are right, even if this version cannot read it.
+/// Returns the length of the operation at the front of `bytes` if all its checksums match, even if this version cannot decode it.
 pub(crate) fn is_whole(bytes: &[u8], seed: Seed) -> Option<usize> {
     let (header, payload) = take(bytes, seed).ok()?;
     let is_whole = match (header.kind(), header.further()) {
@@ -325,7 +331,7 @@ pub(crate) fn is_whole(bytes: &[u8], seed: Seed) -> Option<usize> {
     is_whole.then_some(header.whole_len())
 }
 
-/// Why a program may not understand valid data.
+/// Error text for valid data that this version cannot decode. Quarantine matches on this text.
 pub(crate) const NEWER: &str = "it was written by a newer version";
 
 fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, String> {
@@ -348,9 +354,10 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, String> {
     if payload.is_empty() { Ok(op) } else { Err(TOO_LONG.to_owned()) }
 }
 
-/// If an operation with entries begins here, returns the first and last index and its length, even if the bodies are damaged. Used to
-/// report which entries are affected. It is called for every possible offset, in bytes that a client may have chosen, so it checks only
-/// the header.
+/// Returns the first index, last index and length of the entry operation at the front of `bytes`, even if the bodies are damaged. Used to
+/// name the affected entries in an error.
+///
+/// The caller tries every aligned offset, in bytes that a client may have chosen, so only the header is verified.
 pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, usize)> {
     if bytes.first() != Some(&PUT) {
         return None;
@@ -361,7 +368,7 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, 
     Some((first.index, Index(last), header.whole_len()))
 }
 
-/// The checked header at the front of `bytes`, and its payload.
+/// Verifies the operation header at the front of `bytes`, and returns it with the payload.
 #[inline]
 fn take(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
     let (header, behind) = bytes.split_first_chunk().ok_or("an operation is cut short")?;

@@ -1,23 +1,23 @@
-//! Groups the operations of a batch or a segment, so that the bookkeeping is done once for many entries.
+//! [`Part`]: operations with consecutive entries merged, so that summary and index are updated once per run instead of once per entry.
 
 use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 
 use crate::extents::Span;
 use crate::operation::LogOp;
 
-/// Consecutive operations. Offsets count from the start of the batch's body, or of the segment.
+/// One operation or a run of entries. Offsets are relative to the batch body or, during recovery, to the segment.
 pub(crate) enum Part {
     /// Consecutive entries with the same generation.
     Entries(Span, Generation),
-    /// A membership, which is always separate.
+    /// A membership entry, which is never merged.
     Membership(Span, Entry),
     Other(Op),
-    /// Says which log the following parts belong to.
+    /// Selects or removes a log. Determines the log of the following parts.
     Log(LogOp),
 }
 
 impl Part {
-    /// Applies it to the summary of the log.
+    /// Applies the part to a log summary.
     pub(crate) fn replay(&self, outline: &mut LogSummary) {
         match self {
             Self::Entries(Span { first, last, .. }, generation) => {
@@ -34,7 +34,8 @@ impl Part {
     }
 }
 
-/// Adds operations that share a record, with this offset and length, to the parts of the batch whose first part has the number `first`.
+/// Adds `ops`, which are encoded as one operation of `bytes` bytes at `offset`. `first` is the position in `parts` of the batch's first
+/// part.
 pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64, bytes: usize) {
     let (entry, last) = match ops {
         [Op::Put(entry), .., Op::Put(last)] => (entry, last.index),
@@ -51,7 +52,7 @@ pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64,
     }
 }
 
-/// Adds consecutive entries with the same generation: to the last part, from `first` on, if they follow it directly.
+/// Adds consecutive entries of one generation. Merges them into the last of `parts[first..]` if they directly follow that part.
 pub(crate) fn push_entries(parts: &mut Vec<Part>, first: usize, span: Span, generation: Generation) {
     if let Some(Part::Entries(run, of_run)) = parts[first..].last_mut()
         && *of_run == generation

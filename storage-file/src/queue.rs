@@ -1,4 +1,4 @@
-//! The queue of submitted batches, on their way to the log's thread.
+//! The queue of encoded batches between the submitting threads and the writer thread.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -10,12 +10,13 @@ use crate::operation::{LogOp, Seed};
 use crate::shared::lock;
 use crate::write_group::WriteGroup;
 
-/// The approximate largest size of a group. Further batches go into the next write.
+/// Approximate maximum size of a write group in bytes. Further batches go into the next group.
 const GROUP_BYTES: usize = 4 << 20;
-/// One group is written while another is filled. At rest both are empty.
+/// Number of empty write groups kept for reuse: one group is written while another is filled.
 const SPARES: usize = 2;
 
-/// Groups of batches. Submitting threads fill them, the writer writes them. The buffers are reused, so that a batch needs no allocation.
+/// Queue of [`WriteGroup`]s. Submitting threads fill the groups, and the writer drains them. Buffers are reused, so a batch needs no
+/// allocation.
 #[derive(Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
@@ -24,37 +25,38 @@ pub(crate) struct Queue {
 
 #[derive(Default)]
 struct State {
-    /// Oldest first. The last group is being filled.
+    /// Queued groups, oldest first. The last group is being filled.
     groups: VecDeque<WriteGroup>,
     spares: Vec<WriteGroup>,
     has_ended: bool,
     sleeper: Sleeper,
 }
 
-/// Whether the writer thread is asleep.
+/// Sleep state of the writer thread.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 enum Sleeper {
     #[default]
     Nobody,
-    /// It sleeps until a deadline.
+    /// Sleeping until a deadline or a notification.
     Timed,
-    /// It sleeps until it is notified.
+    /// Sleeping until a notification.
     Patient,
-    /// It is being woken to sleep again with a deadline.
+    /// Notified to recompute its deadline.
     Roused,
 }
 
-/// Why the writer thread woke up.
+/// Reason why [`Queue::wait`] returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum News {
     Batches,
-    /// The deadline passed without any.
+    /// The deadline passed without a batch, or must be recomputed.
     Deadline,
+    /// The log is being closed.
     End,
 }
 
 impl Queue {
-    /// Encodes a batch at the end of the queue, for a segment with this seed.
+    /// Encodes `batch` at the end of the queue, with checksums for a segment with `seed`.
     pub(crate) fn push(&self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let mut state = lock(&self.state);
         if state.groups.back().is_none_or(|last| last.bytes().len() >= GROUP_BYTES) {
@@ -66,14 +68,15 @@ impl Queue {
         }
     }
 
-    /// Wakes the writer thread, if it sleeps, to take the queued batches.
+    /// Wakes the writer thread, if it is sleeping, to write the queued batches.
     pub(crate) fn wake_for_batches(&self) {
         if lock(&self.state).sleeper != Sleeper::Nobody {
             self.news.notify_one();
         }
     }
 
-    /// Another thread has written batches. If the writer thread sleeps without a deadline, it wakes up to set one.
+    /// Wakes the writer thread, if it is sleeping without a deadline, so that it sets a deadline. Needed after another thread has written
+    /// batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
         if state.sleeper == Sleeper::Patient {
@@ -83,6 +86,7 @@ impl Queue {
         }
     }
 
+    /// Signals the writer thread to close the log and exit.
     pub(crate) fn end(&self) {
         lock(&self.state).has_ended = true;
         self.news.notify_one();
@@ -92,13 +96,13 @@ impl Queue {
         lock(&self.state).groups.is_empty()
     }
 
-    /// Replaces `group` by the oldest queued one if all its batches are written. Returns whether it then has batches to write.
+    /// Replaces `group` by the oldest queued group if `group` is completely written. Returns whether `group` then has batches to write.
     pub(crate) fn refill(&self, group: &mut WriteGroup) -> bool {
         if !group.is_done() {
             return true;
         }
         let mut state = lock(&self.state);
-        // Recycles the buffer even if nothing is queued, so that the next batch uses memory that is still in the processor's cache.
+        // Recycle the buffer even if nothing is queued, so that the next batch uses memory that is still in the CPU cache.
         if !group.batches().is_empty() {
             let mut done = std::mem::take(group);
             done.clear();
@@ -111,7 +115,7 @@ impl Queue {
         true
     }
 
-    /// Sleeps until there is work, or for `patience` at most. Without `wants_batches`, queued batches do not end the sleep.
+    /// Sleeps until there is work or `timeout` expires. Queued batches end the sleep only if `wants_batches` is set.
     pub(crate) fn wait(&self, patience: Option<Duration>, wants_batches: bool) -> News {
         let until = patience.map(|patience| Instant::now() + patience);
         let mut state = lock(&self.state);

@@ -1,5 +1,5 @@
-//! [`ReadOnlyFolder`]: a folder that is only read. Nothing in it is created, changed or opened for writing. So it may be on a disk that
-//! was remounted read-only, or belong to another user.
+//! [`ReadOnlyFolder`]: a directory in which nothing is created, changed or opened for writing. The directory may be on a read-only mount
+//! or belong to another user.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::disk::{File, Folder, Lock, Locked, RealFolder, Volume};
 
-/// A folder of the operating system. A missing one counts as empty, because it cannot be created.
+/// Read-only view of a real directory. A missing directory is treated as empty, because it cannot be created.
 pub(crate) struct ReadOnlyFolder(RealFolder);
 
 impl ReadOnlyFolder {
@@ -57,7 +57,8 @@ impl Folder for ReadOnlyFolder {
         Ok(Arc::new(Self::new(self.path().join(name))))
     }
 
-    /// Excludes writers, but not other readers. Every writer has created the lock file, so without the file there is none to exclude.
+    /// Takes a shared lock, which excludes writers but not other readers. Every writer creates the lock file, so a missing file means
+    /// that there is no writer.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         let file = match fs::File::open(self.path().join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(Box::new(Unneeded))),
@@ -83,7 +84,7 @@ impl Folder for ReadOnlyFolder {
     }
 }
 
-/// The lock of a folder that no node has ever run in.
+/// No-op lock for a directory in which no node has ever run.
 struct Unneeded;
 
 impl Lock for Unneeded {}

@@ -1,8 +1,7 @@
-//! [`FileReader`]: reads entries while others are being written.
+//! [`FileReader`]: reads entries concurrently with the writer.
 //!
-//! It finds them through the index and reads them in a separate thread, so that neither a runtime nor the log's thread waits for it. One
-//! thread serves all readers of a log: a node normally reads from its own cache, and reads the log only after a restart or for a peer
-//! that catches up.
+//! Reads use the in-memory index and run on a separate thread, so that they block neither the runtime nor the writer thread. One thread
+//! serves all readers of a log: a node normally reads from its entry cache, and reads the log only after a restart or for a lagging peer.
 
 use std::fmt;
 use std::io;
@@ -24,11 +23,11 @@ use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
 use crate::validation;
 
-/// How often, and at which interval, opening an older segment is retried while too many files are open.
+/// Number of retries to open an older segment while too many files are open.
 const ATTEMPTS: u32 = 100;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
-/// Reads the entries of a [`FileLog`](crate::FileLog).
+/// Reads the entries of a [`FileLog`](crate::FileLog) or a [`GroupLog`](crate::GroupLog).
 #[derive(Clone)]
 pub struct FileReader {
     pub(crate) folder: Arc<dyn Folder>,
@@ -46,7 +45,7 @@ impl fmt::Debug for FileReader {
 #[async_trait]
 impl LogReader for FileReader {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        // One look at the index, so that all extents are of the same moment. Files removed meanwhile stay open for this read.
+        // Look up all extents under one lock, for a consistent view. A segment that is removed meanwhile stays open for this read.
         let extents = self.shared.logs().get(self.log).map(|log| log.extents.find(&range, bytes_max as u64));
         let Some(extents) = extents.filter(|extents| !extents.is_empty()) else { return Ok(Vec::new()) };
         let folder = self.folder.clone();
@@ -69,7 +68,7 @@ fn read(folder: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec
     Ok(entries)
 }
 
-/// Hands over all entries of the log in `folder`, in ascending order.
+/// Calls `each` for every entry in `extents`, in ascending order.
 pub(crate) fn read_through(
     folder: &dyn Folder,
     extents: &Extents,
@@ -79,7 +78,7 @@ pub(crate) fn read_through(
     all.iter().try_for_each(|extent| read_extent(folder, extent)?.into_iter().try_for_each(&mut each))
 }
 
-/// Opens the segment's file. Retries while too many files are open, which is temporary.
+/// Opens a segment's file. Retries while too many files are open, which is temporary.
 fn open(folder: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> {
     for _ in 0..ATTEMPTS {
         match segment.file(folder) {
@@ -90,6 +89,7 @@ fn open(folder: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> {
     segment.file(folder)
 }
 
+/// Reads and verifies the live entries of one extent.
 pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, StorageError> {
     let segment = &extent.segment;
     let mut bytes = vec![0; extent.bytes as usize];
@@ -129,13 +129,13 @@ pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<En
     Err(damaged(extent, extent.offset + u64::from(extent.bytes), expected, "the batch ends before it"))
 }
 
-/// The length of a batch header or padding between two operations. `None` if there is neither.
+/// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins with neither.
 fn between_operations(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
     if at.iter().take(ALIGNMENT as usize).all(|byte| *byte == 0) {
         return Some(ALIGNMENT as usize);
     }
     let (header, _) = BatchHeader::decode(at, seed, offset)?;
-    // The padding of a mark has no checksum and no meaning, so damage to it is ignored.
+    // The padding of an end marker has no checksum and no meaning, so damage to it is ignored.
     let filling = if header.op_count == 0 { header.body_bytes } else { 0 };
     Some(HEADER_BYTES + filling as usize)
 }

@@ -1,5 +1,5 @@
-//! Recovery: reads all segments of a log, and validates or refuses their content. See [`scan`](crate::scan) for how a torn write is
-//! distinguished from damage. Nothing is changed before everything is validated.
+//! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains how a torn write is distinguished from
+//! damage.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -16,48 +16,49 @@ use crate::disk::Folder;
 use crate::logs::Logs;
 use crate::segment::{self, REMEDY, Segment};
 
-/// The content of a log, and where to continue it.
+/// Recovered state of a data directory, and the position at which writing continues.
 pub(crate) struct RecoveredLog {
     pub(crate) logs: Logs,
-    /// The segments in use, oldest first.
+    /// Segments in use, oldest first.
     pub(crate) segments: VecDeque<Arc<Segment>>,
-    /// Segment files without content.
+    /// Numbers of the spares: preallocated segment files without content.
     pub(crate) spares: Vec<u64>,
     pub(crate) last: LastSegment,
     pub(crate) notes: Vec<String>,
 }
 
+/// Recovered state of the newest segment in use.
 pub(crate) struct LastSegment {
     pub(crate) segment: Arc<Segment>,
-    /// The part before `end` that may not be durable.
+    /// Bytes before `end` that no later batch confirms as durable.
     pub(crate) doubtful: Vec<u8>,
-    /// The offset at which its valid content ends.
+    /// Offset at which the valid batches end.
     pub(crate) end: u64,
-    /// The durable length of the file.
+    /// Durable length of the file in bytes.
     pub(crate) capacity: u64,
-    /// The oldest segment that it states as needed.
+    /// Oldest segment that this segment records as needed.
     pub(crate) oldest_needed: u64,
     pub(crate) last_batch: u64,
-    /// The checksum of the last batch's header.
+    /// Checksum of the last batch header.
     pub(crate) last_checksum: u32,
-    /// Higher than every number ever used.
+    /// Next batch number: higher than every number ever used, including those of torn batches.
     pub(crate) next_batch: u64,
-    /// Whether an unfinished batch is cut off.
+    /// True if a torn batch follows `end`.
     pub(crate) is_torn: bool,
-    /// Whether any batch in it has operations. If none has, its head may have been torn off.
+    /// True if any batch in the segment has operations. If not, a crash may have torn off the segment's checkpoint.
     pub(crate) has_operations: bool,
 }
 
-/// The most segments to read in parallel, even with more processors: that is enough to keep a disk busy.
+/// Maximum number of segments read in parallel. More threads would not increase disk throughput.
 const THREADS_MAX: usize = 4;
 
-/// The number of segments to read in parallel, unless the order of operations matters.
+/// Returns the number of segments to read in parallel when the I/O order need not be deterministic.
 pub(crate) fn threads() -> usize {
     thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_MAX)
 }
 
-/// Reads the log of `store` in `folder`, several segments in parallel. Changes nothing. `progress` is called with the number of bytes
-/// read. If older segments are missing, a `snapshot` may replace them.
+/// Reads the log of `store`, `threads` segments at a time. `progress` is called with the number of bytes read. If older segments are
+/// missing and `snapshot` is given, the snapshot replaces them.
 pub(crate) fn recover(
     folder: &dyn Folder,
     store: StoreId,
@@ -100,9 +101,10 @@ pub(crate) fn recover(
     Ok(RecoveredLog { logs, segments: segments.into(), spares, last, notes })
 }
 
+/// A segment and its successor, if any.
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
-/// Reads these segments in parallel: the last one in this thread, each other one in a thread of its own.
+/// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
 fn read_at_once(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
     let read = |(segment, next): Pair<'_>| Contents::read(folder, segment, next.map(|next| &**next));
     let Some((last, others)) = group.split_last() else { return Vec::new() };
@@ -116,14 +118,14 @@ fn read_at_once(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents,
         let ended = started.into_iter().map(|(pair, thread)| match thread.map(ScopedJoinHandle::join) {
             Ok(Ok(contents)) => contents,
             Ok(Err(panic)) => resume_unwind(panic),
-            // The system has no more threads.
+            // No thread could be spawned, so read on this thread.
             Err(_) => read(*pair),
         });
         ended.chain([last]).collect()
     })
 }
 
-/// The segments in use, oldest first, and the numbers of the spares after them.
+/// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the spares after them.
 fn open_all(folder: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), StorageError> {
     let mut segments: Vec<Arc<Segment>> = Vec::new();
     let mut spares = Vec::new();
@@ -165,12 +167,12 @@ fn open_all(folder: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, V
     Ok((segments, spares))
 }
 
-/// Keeps only the newest segments open.
+/// Closes the segment that has just dropped out of the newest [`OPEN_MAX`](segment::OPEN_MAX) segments.
 pub(crate) fn close_older<'a>(segments: impl DoubleEndedIterator<Item = &'a Arc<Segment>>) {
     segments.rev().nth(segment::OPEN_MAX).into_iter().for_each(|older| older.close());
 }
 
-/// The numbers of all segment files, in ascending order.
+/// Returns the numbers of all segment files, in ascending order.
 pub(crate) fn list(folder: &dyn Folder) -> Result<Vec<u64>, StorageError> {
     let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
     let mut seqs: Vec<u64> = names.iter().filter_map(|name| segment::seq_of(name)).collect();
@@ -178,13 +180,14 @@ pub(crate) fn list(folder: &dyn Folder) -> Result<Vec<u64>, StorageError> {
     Ok(seqs)
 }
 
+/// Returns the error for the missing or empty segment `seq`.
 fn missing(folder: &dyn Folder, seq: u64, problem: &str) -> StorageError {
     let file = folder.path().join(segment::file_name(seq));
     let problem = format!("{problem}, so entries are missing. Nothing was changed; {REMEDY}");
     StorageError::Corrupt { file, offset: 0, problem }
 }
 
-/// A segment was synced before its successor was begun, so any problem in it is damage.
+/// Verifies a segment other than the last. Such a segment was synced before `next` was started, so any fault in it is damage.
 fn check_sealed(
     contents: &Contents,
     segment: &Segment,
@@ -247,10 +250,10 @@ fn check_last(
     })
 }
 
-/// Why a batch that cannot be read was acknowledged.
+/// Error text for an undecodable batch that must have been written completely. Quarantine matches on this text.
 pub(crate) const WHOLE: &str = "all its checksums are right, so it was not torn";
 
-/// The note about a log that was not closed properly, if there is one to give.
+/// Returns the warning for a log that was not closed cleanly, if a batch may have been lost or truncated.
 fn unfinished(contents: &Contents, segment: &Segment, problem: &str, last: Index) -> Option<String> {
     let Contents { end, expected, tail, .. } = contents;
     let path = segment.path.display();
@@ -260,8 +263,8 @@ fn unfinished(contents: &Contents, segment: &Segment, problem: &str, last: Index
              was never acknowledged ({problem}); the log ends at entry {last}"
         ));
     }
-    // After a closing mark the file can only hold old data. After an idle mark, every acknowledged batch would have left a trace. After
-    // any other batch, a disk may have lost one that it acknowledged.
+    // After the end marker of a closed log, the file can only hold stale data. After an idle end marker, every acknowledged batch would
+    // have left a trace. After any other batch, the disk may have lost an acknowledged batch.
     let is_whole = contents.is_closed || (contents.is_marked && tail.is_blank);
     (!is_whole).then(|| {
         format!(

@@ -1,5 +1,5 @@
-//! Files of compacted segments, kept to become the next spares. Their blocks are allocated, so the log can continue even on a full disk.
-//! Anything else that needs the space gets it.
+//! Pool of compacted segment files that are reused as spares (preallocated segments). Their blocks are already allocated, so the log can
+//! continue on a full disk. The files are deleted when another write needs their space.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,24 +9,25 @@ use crate::disk::{File, Folder, is_full};
 use crate::segment::{self, UNFINISHED};
 use crate::shared::lock;
 
-/// So many files are kept of a log that one group has to itself.
+/// Maximum number of recycled files for a log with a single group.
 pub(crate) const KEPT_MAX: u64 = 4;
 
-/// The files that are kept. A start removes all of them.
+/// Pool of recycled segment files. The next start deletes all of them.
 pub(crate) struct Recycled {
     folder: Arc<dyn Folder>,
     segment_bytes: u64,
-    /// Their names, oldest first.
+    /// File names, oldest first.
     names: Mutex<VecDeque<String>>,
 }
 
 impl Recycled {
-    /// Keeps files of this length in the log's folder.
+    /// Creates an empty pool for files of `segment_bytes` bytes in `folder`.
     pub(crate) fn new(folder: Arc<dyn Folder>, segment_bytes: u64) -> Self {
         Self { folder, segment_bytes, names: Mutex::default() }
     }
 
-    /// Removes the file of segment `seq` durably. Keeps it for reuse if it fits, no reader has it open, and fewer than `kept_max` are kept.
+    /// Removes the segment `seq` durably. The file is recycled if it has the configured size, no reader uses it (`unread` is `Some`), and
+    /// the pool has fewer than `kept_max` files.
     pub(crate) fn dispose(&self, seq: u64, unread: Option<&dyn File>, kept_max: u64) -> io::Result<()> {
         let name = segment::file_name(seq);
         let fits = |file: &dyn File| file.size().is_ok_and(|size| size == self.segment_bytes);
@@ -34,12 +35,12 @@ impl Recycled {
         let kept = format!("{seq:016x}.recycled{UNFINISHED}");
         let gone = if is_kept { self.folder.rename(&name, &kept) } else { self.folder.remove(&name) };
         match &gone {
-            // An interrupted attempt has renamed or removed the file already. If it was renamed, it is not in the list, so remove it.
+            // An interrupted attempt has already renamed or removed the file. A renamed file is not in `names`, so remove it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => drop(self.folder.remove(&kept)),
             Err(_) => return gone,
             Ok(()) => {}
         }
-        // Before this sync a power failure may bring the segment back, so its file must not be written to.
+        // Until this sync, a power failure may restore the segment, so the file must not be overwritten earlier.
         self.folder.sync()?;
         if is_kept && gone.is_ok() {
             lock(&self.names).push_back(kept);
@@ -47,7 +48,7 @@ impl Recycled {
         Ok(())
     }
 
-    /// Renames the newest kept file to `to`. `false` if there is none. After an error the file stays in the list.
+    /// Renames the newest recycled file to `to`. Returns `false` if the pool is empty. After an error the file stays in the pool.
     pub(crate) fn take(&self, to: &str) -> io::Result<bool> {
         let Some(name) = lock(&self.names).pop_back() else { return Ok(false) };
         let taken = self.folder.rename(&name, to);
@@ -57,7 +58,7 @@ impl Recycled {
         taken.map(|()| true)
     }
 
-    /// Removes the oldest kept file durably, to free its space. `false` if there is none.
+    /// Deletes the oldest recycled file durably, to free its space. Returns `false` if the pool is empty.
     pub(crate) fn give_back(&self) -> io::Result<bool> {
         let Some(name) = lock(&self.names).pop_front() else { return Ok(false) };
         let gone = self.folder.remove(&name);
@@ -67,8 +68,9 @@ impl Recycled {
         gone.and_then(|()| self.folder.sync()).map(|()| true)
     }
 
-    /// Runs an operation that needs space. While the disk is full, frees one kept file after the other and retries. Not for a sync: after
-    /// a failed one the state of the disk is unknown, and another one proves nothing.
+    /// Runs `attempt`. While it fails on a full disk, deletes one recycled file and retries.
+    ///
+    /// Must not wrap a sync: after a failed sync the state of the disk is unknown, and a successful retry proves nothing.
     pub(crate) fn with_room<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {

@@ -1,11 +1,11 @@
-//! Scans a segment, and answers the question that every log faces after a crash: torn or damaged?
+//! Scans the batches of a segment, and collects the evidence that distinguishes a torn tail from damage.
 //!
-//! A crash leaves a *torn* tail: unfinished writes, in any mixture of old and new sectors. They were never reported durable, so they may
-//! be cut. *Damage* looks the same, but it hit acknowledged data, and cutting that would break a promise. The proof is in later batches:
-//! each states the last batch that was durable when it was written. If any of them says so of the invalid batch, it is damage.
+//! A crash leaves a *torn* tail: unfinished writes, in any mixture of old and new sectors. Those writes were never reported durable, so
+//! they may be truncated. *Damage* looks the same but affects acknowledged data, which must not be truncated. Each batch records the last
+//! batch that was durable when it was written. If a later batch records the invalid batch as durable, the log is damaged.
 //!
-//! A reused file still holds its old batches. Their checksums have another seed and their numbers are lower, so they are never taken for
-//! current ones.
+//! A recycled file still holds old batches. Their checksums have another seed and their numbers are lower, so they are never mistaken for
+//! current batches.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,10 @@ use crate::operation::Placed;
 use crate::segment::{self, Segment, SegmentHeader};
 use crate::window::{READ_BYTES, Window};
 
-/// Why a scan stopped.
+/// Reason why a scan cannot advance.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// There is no valid batch here, for this reason.
+    /// No valid batch begins at the current offset. The text gives the reason.
     Bad(String),
     /// The file cannot be read.
     Failed(StorageError),
@@ -42,28 +42,29 @@ impl From<String> for Stop {
 pub(crate) struct Scan<'a> {
     segment: &'a Segment,
     window: Window<'a>,
-    /// The offset of the next batch.
+    /// Offset of the next batch.
     pub(crate) offset: u64,
-    /// The number that it must have.
+    /// Number that the next batch must have.
     pub(crate) expected: u64,
-    /// The checksum of the header before it.
+    /// Checksum of the last valid header.
     pub(crate) prev_checksum: u32,
-    /// The ends of those batches that no later one states as durable.
+    /// Number and end offset of each batch that no later batch confirms as durable.
     unsettled: VecDeque<(u64, u64)>,
-    /// Everything before this offset is durable, according to later batches.
+    /// Offset up to which later batches confirm the segment as durable.
     settled: u64,
-    /// The bytes read from there on, if they are to be written again.
+    /// Bytes read from `confirmed_end` on, if the caller wants to rewrite them.
     doubtful: Option<Vec<u8>>,
-    /// The file was durably at least this many pages long.
+    /// Highest durable file length that a batch records, in pages.
     pub(crate) file_pages: u32,
-    /// The number of earlier segments still needed, plus one, as the batches state it. The segment's header has an older value.
+    /// Latest nonzero [`BatchHeader::segments_needed`]. More recent than the value in the segment header.
     reach: u32,
-    /// Whether the last batch closed the log.
+    /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// Whether the last valid batches mark the end.
+    /// True if the last valid batches are an end marker.
     pub(crate) is_marked: bool,
-    /// The number of batches without operations since the last one with any.
+    /// Number of consecutive batches without operations before `offset`.
     empty: u64,
+    /// Scratch buffer for operation headers.
     headers: Vec<u8>,
 }
 
@@ -82,14 +83,14 @@ impl<'a> Scan<'a> {
             file_pages: 0,
             reach: 0,
             is_closed: false,
-            // The first segment has only a header and no predecessor. Every other segment was written to.
+            // Segment 1 has only a header and no predecessor, so it needs no end marker. Every other segment was written to.
             is_marked: segment.header.seq == 1,
             empty: 0,
             headers: Vec::new(),
         })
     }
 
-    /// Keeps the bytes that may not be durable, from the beginning on.
+    /// Starts collecting the bytes that may not be durable. Call before the first batch is read.
     pub(crate) fn keep_doubtful(&mut self) -> Result<(), StorageError> {
         let page = self.window.at(0, segment::HEADER_BYTES as usize)?;
         if SegmentHeader::decode(page) != Ok((self.segment.header, self.segment.checksum)) {
@@ -102,7 +103,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// The bytes kept, up to the current offset.
+    /// Returns the collected bytes that may not be durable. They end at the current offset.
     pub(crate) fn take_doubtful(&mut self) -> Vec<u8> {
         self.doubtful.take().unwrap_or_default()
     }
@@ -111,8 +112,8 @@ impl<'a> Scan<'a> {
         self.window.file_bytes()
     }
 
-    /// Reads the next batch. Hands each operation to `each`, with its offset in the file and its length. If the batch is invalid, the
-    /// scan does not advance, and the operations handed over must be ignored.
+    /// Reads the next batch, and calls `each` with every operation, its file offset and its length. If the batch is invalid, the scan
+    /// does not advance, and the caller must discard the operations passed to `each`.
     pub(crate) fn next(&mut self, mut each: impl FnMut(Placed<'_>, u64, u32)) -> Result<(), Stop> {
         let (seed, offset) = (self.segment.seed, self.offset);
         let at = self.window.at(offset, HEADER_BYTES)?;
@@ -142,6 +143,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
+    /// Updates the scan state with the header of the valid batch that was just read.
     fn settle(&mut self, header: &BatchHeader) {
         let before = self.settled;
         while let Some((_, end)) = self.unsettled.front().filter(|(seq, _)| *seq <= header.durable_seq) {
@@ -158,18 +160,18 @@ impl<'a> Scan<'a> {
         }
         self.is_closed = header.is_end;
         self.empty = if header.op_count == 0 { self.empty + 1 } else { 0 };
-        // A single one only fills up a sector.
+        // A single empty batch only pads a sector. An end marker has 2.
         self.is_marked = self.empty > 1;
     }
 
-    /// The oldest segment that must exist, according to this one.
+    /// Returns the oldest segment that must exist, according to this segment.
     pub(crate) fn oldest_needed(&self) -> u64 {
         let SegmentHeader { seq, oldest_needed, .. } = self.segment.header;
         let stated = self.reach.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
         stated.map_or(oldest_needed, |stated| stated.max(oldest_needed))
     }
 
-    /// The invalid batch at which the scan stopped, if its header has the expected number.
+    /// Returns header and body of the invalid batch at the current offset, if the header is valid and has the expected number.
     fn bad_batch(&mut self) -> Result<Option<(BatchHeader, &[u8])>, StorageError> {
         let header =
             BatchHeader::decode(self.window.at(self.offset, HEADER_BYTES)?, self.segment.seed, self.offset);
@@ -180,13 +182,13 @@ impl<'a> Scan<'a> {
         Ok(Some((header, body)))
     }
 
-    /// The entries still recognisable in it.
+    /// Returns the lowest and highest index of the entries that can be identified in the invalid batch.
     pub(crate) fn salvage(&mut self) -> Result<Option<(Index, Index)>, StorageError> {
         let seed = self.segment.seed;
         Ok(self.bad_batch()?.and_then(|(_, body)| batch::salvage_indices(body, seed)))
     }
 
-    /// Whether its checksums are right although it cannot be read: a torn write never leaves that.
+    /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a batch.
     pub(crate) fn is_whole(&mut self) -> Result<bool, StorageError> {
         let (seed, prev_checksum) = (self.segment.seed, self.prev_checksum);
         Ok(self.bad_batch()?.is_some_and(|(header, body)| {
@@ -196,12 +198,12 @@ impl<'a> Scan<'a> {
         }))
     }
 
-    /// Whether a batch with this header directly follows the last one.
+    /// Returns whether a batch with `header` directly follows the last valid batch.
     const fn follows(&self, header: &BatchHeader) -> bool {
         header.seq == self.expected && header.prev_checksum == self.prev_checksum
     }
 
-    /// What follows the last valid batch, in the last segment.
+    /// Searches the rest of the file for batch headers. Only meaningful in the last segment.
     pub(crate) fn tail(&mut self) -> Result<Tail, StorageError> {
         let mut tail = Tail::blank(self.expected);
         let (seed, file_bytes, mut from) = (self.segment.seed, self.file_bytes(), self.offset);
@@ -214,11 +216,11 @@ impl<'a> Scan<'a> {
                 continue;
             }
             tail.is_blank = false;
-            // A header that begins here may end in the next piece.
+            // A header that begins near the end of this chunk is found with the next chunk.
             let looked = if is_end { piece.len() } else { piece.len() - HEADER_BYTES };
             for at in (0..looked).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
-                // A number higher than the file has room for shows that these bytes only look like a header.
+                // A number higher than the file could hold shows that the bytes only look like a header.
                 let Some((header, _)) =
                     BatchHeader::decode(&piece[at..], seed, offset).filter(|(header, _)| header.seq < beyond)
                 else {
@@ -237,22 +239,23 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// What follows the last valid batch.
+/// Findings about the bytes after the last valid batch.
 pub(crate) struct Tail {
-    /// The highest number of any batch found, valid or torn.
+    /// Highest number of any batch found, valid or torn.
     pub(crate) highest_seq: u64,
-    /// The offset of a header that states the invalid batch as durable.
+    /// Offset of a header that records the invalid batch as durable, which proves damage.
     pub(crate) proof: Option<u64>,
-    /// The file was durably at least this many pages long.
+    /// Highest durable file length that a header in the tail records, in pages.
     pub(crate) file_pages: u32,
-    /// Whether there are only zeros.
+    /// True if the tail is all zeros.
     pub(crate) is_blank: bool,
-    /// Whether there is a batch of the file's current use. Other non-zero bytes may belong to such a batch or to an earlier use.
+    /// True if the tail has a batch header of the current segment. Other nonzero bytes may be a torn batch or stale data of a recycled
+    /// file.
     pub(crate) is_torn: bool,
 }
 
 impl Tail {
-    /// Nothing follows the batch before `expected`.
+    /// Returns an all-zero tail after the batch `expected - 1`.
     pub(crate) const fn blank(expected: u64) -> Self {
         let highest_seq = expected.saturating_sub(1);
         Self { highest_seq, proof: None, file_pages: 0, is_blank: true, is_torn: false }

@@ -1,4 +1,4 @@
-//! A segment: one file of the log, with its header. Until its header is written the file is a [spare](crate::spare).
+//! A segment: one file of the log, and its header. Until the header is written, the preallocated file is called a *spare*.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,45 +13,47 @@ use crate::disk::{File, Folder};
 use crate::operation::Seed;
 use crate::shared::lock;
 
-/// The offset of the first batch.
+/// Size of the header page in bytes, and the offset of the first batch.
 pub(crate) const HEADER_BYTES: u64 = 4096;
-/// The offset of the header's second copy: in another sector, so that one damaged sector loses nothing.
+/// Offset of the header's second copy. The copies are in different sectors, so one damaged sector loses nothing.
 const COPY_AT: usize = 2048;
 const FIELDS_BYTES: usize = 88;
 const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
-/// The first bytes of a spare, in place of a segment's header.
+/// First bytes of a spare, in place of the segment header.
 pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
-/// A file without a header is read in pieces of this length.
+/// Read size in bytes for checking that a file without a header is all zeros.
 const BLANK_BYTES: usize = 1 << 20;
-/// The version that this program writes while the folder has a single log.
+/// Format version written while the directory has only group 0.
 pub(crate) const FORMAT_VERSION: u16 = 5;
-/// The version of segments that are begun with the logs of several groups, and the newest that this program reads.
+/// Format version written once the directory has had several groups. Also the newest version that this program reads.
 pub(crate) const FORMAT_VERSION_OF_GROUPS: u16 = 6;
-/// The oldest version that it reads. Version 1 had no seals, without which a missing segment may go unnoticed.
+/// Oldest format version that this program reads. Version 1 had no seals, without which a missing segment may go undetected.
 const FORMAT_VERSION_MIN: u16 = 2;
 
+/// Decoded header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct SegmentHeader {
-    /// The version of its batches.
+    /// Format version of the segment's batches.
     pub(crate) version: u16,
     pub(crate) store: StoreId,
-    /// The segment's number, which is also its file name. Segments are numbered without gaps, from 1.
+    /// Segment number, which is also the file name. Segments are numbered from 1 without gaps.
     pub(crate) seq: u64,
-    /// Random; seeds all checksums in the segment.
+    /// Random value that seeds all checksums in the segment.
     pub(crate) salt: u64,
-    /// The file's length before the header was written. A shorter file has lost data.
+    /// File length in bytes before the header was written. A shorter file has lost data.
     pub(crate) prepared_bytes: u64,
-    /// The offset at which the previous segment ends. The rest of that file was cut off.
+    /// Offset at which the previous segment ends. Bytes after that offset are ignored.
     pub(crate) prev_end: u64,
-    /// The last batch of the previous segment.
+    /// Number of the previous segment's last batch.
     pub(crate) prev_last_batch: u64,
-    /// The first batch of this segment.
+    /// Number of this segment's first batch.
     pub(crate) first_batch: u64,
-    /// The oldest segment that was still needed when this one was begun. Older ones may have been removed.
+    /// Oldest segment that was still needed when this segment was started. Older segments may have been removed.
     pub(crate) oldest_needed: u64,
 }
 
 impl SegmentHeader {
+    /// Returns the header page and the header's checksum.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let mut fields = Vec::with_capacity(FIELDS_BYTES);
         fields.put_slice(&MAGIC);
@@ -75,7 +77,7 @@ impl SegmentHeader {
         (page(&fields), checksum)
     }
 
-    /// Reads a header page. Returns the header and its checksum from either intact copy.
+    /// Decodes a header page. Returns the header and its checksum from either intact copy.
     pub(crate) fn decode(page: &[u8]) -> Result<(Self, u32), HeaderProblem> {
         if page.len() < HEADER_BYTES as usize {
             return Err(HeaderProblem::Damaged);
@@ -84,7 +86,7 @@ impl SegmentHeader {
             return Err(HeaderProblem::Blank);
         }
         let copies = [&page[..FIELDS_BYTES], &page[COPY_AT..COPY_AT + FIELDS_BYTES]];
-        // A header whose write over the spare's mark was torn is valid.
+        // One valid copy is enough, even if a torn write left the spare's magic in the other copy.
         let found = copies.into_iter().find_map(Self::decode_fields);
         found.unwrap_or_else(|| {
             let is_spare = copies.iter().any(|copy| copy.starts_with(&SPARE_MAGIC));
@@ -124,7 +126,7 @@ impl SegmentHeader {
     }
 }
 
-/// A header page with two copies of these bytes.
+/// Returns a header page with 2 copies of `fields`.
 pub(crate) fn page(fields: &[u8]) -> Vec<u8> {
     let mut page = vec![0; HEADER_BYTES as usize];
     for at in [0, COPY_AT] {
@@ -133,56 +135,58 @@ pub(crate) fn page(fields: &[u8]) -> Vec<u8> {
     page
 }
 
-/// The checksum of a header, which is at its byte 12.
+/// Computes the checksum of a header, skipping the checksum field at bytes 12 to 15.
 pub(crate) fn checksum(fields: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&fields[..12]), &fields[16..])
 }
 
-/// Why a header page holds no valid header.
+/// Reason why a header page holds no valid header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HeaderProblem {
-    /// It is a spare, whose header is not written yet.
+    /// The file is a spare, whose header is not written yet.
     Spare,
-    /// It is all zeros, which no header is.
+    /// The page is all zeros.
     Blank,
-    /// It was written, but is damaged.
+    /// The page was written, but both copies are invalid.
     Damaged,
-    /// It has this newer or unsupported version.
+    /// The header has this unsupported format version.
     Version(u16),
 }
 
-/// The number of segments, the newest ones, that are kept open. Others are opened for each read, so that a long log leaves file handles
-/// for clients and members.
+/// Number of newest segments whose files are kept open. Older segments are opened for each read, so that a long log leaves file
+/// descriptors for client and peer connections.
 pub(crate) const OPEN_MAX: usize = 16;
 
+/// A segment in use, shared by the writer, the index and readers.
 pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
-    /// The header's checksum, to which the first batch refers as its predecessor.
+    /// Checksum of the header. The first batch records it as `prev_checksum`.
     pub(crate) checksum: u32,
-    /// The start value of all checksums in the segment.
+    /// Initial value of all checksums in the segment.
     pub(crate) seed: Seed,
     pub(crate) path: PathBuf,
-    /// How many extents of live entries are in it.
+    /// Number of index extents with live entries in this segment.
     pub(crate) extents: AtomicU64,
     file: Mutex<Handle>,
 }
 
+/// State of a segment's file descriptor.
 enum Handle {
-    /// Opened for each read.
+    /// The file is opened for each read.
     Closed,
     Open(Arc<dyn File>),
-    /// The file was removed, but is still being read.
+    /// The file was unlinked, but a reader still uses it.
     Removed(Arc<dyn File>),
 }
 
 impl Segment {
-    /// A segment with this header, in this open file.
+    /// Creates a segment from its header and its open file.
     pub(crate) fn new(header: SegmentHeader, checksum: u32, path: PathBuf, file: Arc<dyn File>) -> Self {
         let (seed, file) = (Seed::of(header.salt), Mutex::new(Handle::Open(file)));
         Self { header, checksum, seed, path, extents: AtomicU64::new(0), file }
     }
 
-    /// Opens the segment with this number. `None` if it is a spare.
+    /// Opens the segment `seq`. Returns `None` if the file is a spare.
     pub(crate) fn open(folder: &dyn Folder, seq: u64) -> Result<Option<Self>, StorageError> {
         let name = file_name(seq);
         let path = folder.path().join(&name);
@@ -207,7 +211,8 @@ impl Segment {
         Ok(Some(Self::new(header, checksum, path, file)))
     }
 
-    /// A header page is never blank, so any data after a blank one means that the header was lost. Spares of version 2 were all zeros.
+    /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any other data means that the header was
+    /// lost.
     fn blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, StorageError> {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
@@ -220,9 +225,9 @@ impl Segment {
         Ok(None)
     }
 
-    /// The segment's file; opened in the log's folder if it is closed.
+    /// Returns the segment's file, and opens it in `folder` if it is closed.
     pub(crate) fn file(&self, folder: &dyn Folder) -> io::Result<Arc<dyn File>> {
-        // Locked meanwhile, so that the file is not removed before it is opened.
+        // Hold the lock while opening, so that the file is not removed in between.
         match &*lock(&self.file) {
             Handle::Open(file) | Handle::Removed(file) => Ok(file.clone()),
             Handle::Closed => folder.open(&file_name(self.header.seq)),
@@ -237,26 +242,26 @@ impl Segment {
         }
     }
 
-    /// Keeps the file open for readers before its name is removed.
+    /// Keeps `file` open for current readers. Call before the file is unlinked.
     pub(crate) fn outlive_name(&self, file: Arc<dyn File>) {
         *lock(&self.file) = Handle::Removed(file);
     }
 }
 
-/// The error for a segment that cannot be read at all.
+/// Returns the error for a segment that cannot be read at all.
 pub(crate) fn damaged(file: PathBuf, problem: &str) -> StorageError {
     let problem = format!("{problem}, so none of the entries in this segment can be read; {REMEDY}");
     StorageError::Corrupt { file, offset: 0, problem }
 }
 
-/// The operator's remedy for damage.
+/// Remedy that ends every error message about a damaged log.
 pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open the folder with RecoveryMode::Quarantine; \
                                  if no majority is left to readmit it, keep the folder: what precedes the damage can be saved";
 
-/// The suffix of an unfinished file. It is renamed when complete; a start removes the rest.
+/// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining temporary files.
 pub(crate) const UNFINISHED: &str = ".new";
 
-/// Writes a file that exists completely or not at all.
+/// Writes the file `name` atomically and durably, through a temporary file.
 pub(crate) fn write_whole(folder: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
     let unfinished = format!("{name}{UNFINISHED}");
     if folder.list()?.contains(&unfinished) {
@@ -273,12 +278,13 @@ pub(crate) fn file_name(seq: u64) -> String {
     format!("{seq:016x}.wal")
 }
 
+/// Parses a segment file name into the segment number.
 pub(crate) fn seq_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// The largest length that this segment had, according to its header and batches.
+/// Returns the largest file length that the segment header or a batch header in `bytes` records.
 pub(crate) fn stated_bytes(bytes: &[u8]) -> u64 {
     let header = bytes.get(..HEADER_BYTES as usize).and_then(|page| SegmentHeader::decode(page).ok());
     let Some((header, _)) = header else { return 0 };

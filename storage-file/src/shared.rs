@@ -1,4 +1,4 @@
-//! The state shared by the writer, the readers and the log's owner: the index, and what is durable.
+//! State shared by the writer, the readers and the task that polls the log: the index, and the durability progress.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,12 +9,12 @@ use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 use crate::logs::Logs;
 use crate::operation::Seed;
 
-/// Locks a mutex and ignores poisoning: no section that holds a lock can panic halfway.
+/// Locks a mutex and ignores poisoning. No critical section of this crate can panic halfway.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The state shared by all parts of an open log. No lock is held during a file operation.
+/// State shared by all threads of an open log. No lock is held during file I/O.
 #[derive(Default)]
 pub(crate) struct Shared {
     logs: Mutex<Logs>,
@@ -22,16 +22,18 @@ pub(crate) struct Shared {
     seed: AtomicU32,
 }
 
+/// Results of the writer for the task that polls the log.
 #[derive(Default)]
 struct Progress {
     durable: Option<WriteSeq>,
+    /// Last sequence number that `poll` returned.
     reported: Option<WriteSeq>,
     failure: Failure,
-    /// Whether there is no space for the next segment.
+    /// True if there is no disk space for the next segment.
     is_full: bool,
-    /// Whether the current segment nears its end.
+    /// True if the current segment is nearly full.
     is_ending: bool,
-    /// The groups that keep old segments from being freed, until the owner takes them.
+    /// Groups that keep old segments from being freed and should take a snapshot. Drained by `take_overdue`.
     overdue: Vec<GroupId>,
     waker: Option<Waker>,
 }
@@ -45,7 +47,7 @@ impl Progress {
         }
     }
 
-    /// Returns the failure the first time, and then [`StorageError::Poisoned`].
+    /// Returns the recorded failure on the first call, and [`StorageError::Poisoned`] on later calls.
     fn take_failure(&mut self) -> Result<(), StorageError> {
         match std::mem::replace(&mut self.failure, Failure::Told) {
             Failure::None => {
@@ -58,6 +60,7 @@ impl Progress {
     }
 }
 
+/// First failure of the log, and whether the polling task has received it.
 #[derive(Default)]
 enum Failure {
     #[default]
@@ -71,7 +74,7 @@ impl Shared {
         lock(&self.logs)
     }
 
-    /// The seed of the current segment. The writer may have moved on by the time it is used.
+    /// Returns the checksum seed of the current segment. The writer may rotate to another segment before the seed is used.
     pub(crate) fn seed(&self) -> Seed {
         Seed(self.seed.load(Ordering::Relaxed))
     }
@@ -80,7 +83,7 @@ impl Shared {
         self.seed.store(seed.0, Ordering::Relaxed);
     }
 
-    /// Reports everything up to `seq` as durable.
+    /// Reports all batches up to `seq` as durable.
     pub(crate) fn publish(&self, seq: WriteSeq) {
         self.change(|progress| {
             progress.durable = Some(seq);
@@ -88,7 +91,7 @@ impl Shared {
         });
     }
 
-    /// Records a failure, after which nothing more becomes durable. Only the first one counts.
+    /// Records a failure, after which nothing more becomes durable. Only the first failure is kept.
     pub(crate) fn fail(&self, error: StorageError) {
         self.change(|progress| {
             if matches!(progress.failure, Failure::None) {
@@ -117,7 +120,7 @@ impl Shared {
         self.change_room(|progress| progress.is_ending = is_ending);
     }
 
-    /// Wakes the owner if the change affects [`room`](Self::room).
+    /// Applies `change`, and wakes the polling task if [`disk_space`](Self::disk_space) changes.
     fn change_room(&self, change: impl FnOnce(&mut Progress)) {
         self.change(|progress| {
             let before = progress.room();
@@ -126,7 +129,7 @@ impl Shared {
         });
     }
 
-    /// Wakes the owner if `change` returns `true`.
+    /// Applies `change`, and wakes the polling task if `change` returns `true`.
     fn change(&self, change: impl FnOnce(&mut Progress) -> bool) {
         let mut progress = lock(&self.progress);
         let waker = if change(&mut progress) { progress.waker.take() } else { None };
@@ -144,19 +147,20 @@ impl Shared {
         !matches!(lock(&self.progress).failure, Failure::None)
     }
 
-    /// Wakes the task that polls the log, so that it does the work itself.
+    /// Wakes the polling task. In inline mode that task does the writing.
     pub(crate) fn wake(&self) {
         self.change(|_| true);
     }
 
-    /// Whether everything up to `seq` is durable. Fails like [`take_failure`](Progress::take_failure).
+    /// Returns whether all batches up to `seq` are durable. Consumes a failure like [`take_failure`](Progress::take_failure).
     pub(crate) fn is_durable(&self, seq: WriteSeq) -> Result<bool, StorageError> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;
         Ok(progress.durable >= Some(seq))
     }
 
-    /// Like [`is_durable`](Self::is_durable), for a caller who is not the owner: the failure is kept for that one.
+    /// Returns whether all batches up to `seq` are durable. Unlike [`is_durable`](Self::is_durable), leaves a failure for the polling
+    /// task.
     pub(crate) fn has_written(&self, seq: WriteSeq) -> Result<bool, StorageError> {
         let progress = lock(&self.progress);
         match &progress.failure {
@@ -166,7 +170,8 @@ impl Shared {
         }
     }
 
-    /// Ready when more has become durable since the last call. Fails like [`take_failure`](Progress::take_failure).
+    /// Returns the durable sequence number if it has advanced since the last call. Consumes a failure like
+    /// [`take_failure`](Progress::take_failure).
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;

@@ -1,12 +1,12 @@
-//! A simulated disk. It separates written from durable data, and a crash loses any part of the difference.
+//! An in-memory disk that tracks written and durable data separately. A crash loses a random part of the difference.
 //!
-//! * A file's unsynced writes survive a crash **per sector of 512 bytes, in any combination**, and in any of the versions written since
-//!   the last sync. Its length may be the old or the new one.
-//! * Each creation, rename and removal survives **or not**, unless the folder was synced since.
-//! * A failed sync leaves the data readable but considered clean, as on real systems: a crash loses it, and no later sync writes it.
-//! * Any operation can be made to fail, or to be interrupted by a power failure; syncs can be skipped; bytes can be flipped.
+//! * Unsynced writes survive a crash **per sector of 512 bytes, in any combination**, and in any version written since the last sync. The
+//!   file has either its old or its new length.
+//! * Each creation, rename and removal survives **or not**, unless the directory was synced since.
+//! * A failed sync leaves the data readable but marked clean, as on real systems: a crash loses the data, and no later sync writes it.
+//! * Any operation can fail or be interrupted by a power failure. Syncs can be skipped, and bytes can be flipped.
 //!
-//! All randomness follows from one seed. After a crash old handles fail, and locks are free.
+//! All randomness derives from one seed. After a crash, old handles fail and locks are released.
 
 mod contents;
 mod handles;
@@ -24,7 +24,7 @@ use contents::Contents;
 use handles::SimulatedFolder;
 use names::Names;
 
-/// A disk in memory. A clone is another handle to the same disk.
+/// An in-memory disk. Clones are handles to the same disk.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
@@ -35,7 +35,7 @@ struct State {
     files: Vec<Contents>,
     folders: BTreeMap<PathBuf, Names>,
     locks: BTreeMap<PathBuf, u64>,
-    /// Counts crashes and restarts: handles from before the last one are invalid.
+    /// Number of crashes and kills so far. Handles opened before the latest restart are invalid.
     restarts: u64,
     prng: Prng,
     counts: Counts,
@@ -44,40 +44,40 @@ struct State {
     volume: Volume,
 }
 
-/// The operations so far.
+/// Operation counters of a [`SimulatedDisk`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
-    /// Operations that change something, syncs included. Faults refer to this number.
+    /// Number of mutating operations, including syncs. [`Faults`] refer to this counter.
     pub operations: u64,
-    /// Syncs of files.
+    /// Number of file syncs.
     pub syncs: u64,
-    /// Syncs of folders.
+    /// Number of directory syncs.
     pub folder_syncs: u64,
-    /// Writes.
+    /// Number of writes.
     pub writes: u64,
 }
 
-/// The planned faults.
+/// Faults to inject into a [`SimulatedDisk`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Faults {
-    /// The operation with this number fails once.
+    /// Number of an operation that fails once, and its error.
     pub fail_at: Option<(u64, io::ErrorKind)>,
-    /// The power fails during the operation with this number. It and all later ones fail until [`crash`](SimulatedDisk::crash).
+    /// Number of the operation during which the power fails. All later operations fail too, until [`crash`](SimulatedDisk::crash).
     pub power_off_at: Option<u64>,
-    /// Syncs of files report success and do nothing.
+    /// If true, file syncs report success and do nothing.
     pub skip_syncs: bool,
-    /// Syncs of folders report success and do nothing.
+    /// If true, directory syncs report success and do nothing.
     pub skip_folder_syncs: bool,
 }
 
 impl SimulatedDisk {
-    /// An empty disk. All its randomness follows from `seed`.
+    /// Creates an empty disk whose randomness derives from `seed`.
     pub fn new(seed: u64) -> Self {
         let state = State { prng: Prng(seed), has_power: true, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// A folder on it, created durably if missing.
+    /// Opens a directory, and creates it durably if it is missing.
     pub fn folder(&self, path: impl AsRef<Path>) -> Arc<dyn Folder> {
         let path = path.as_ref().to_owned();
         let mut state = self.state();
@@ -85,13 +85,13 @@ impl SimulatedDisk {
         Arc::new(SimulatedFolder { path, restarts: state.restarts, disk: self.clone() })
     }
 
-    /// Replaces what is known of the file system. On one that renumbers its files, as FAT does, a file that replaces another is lost in a
-    /// crash, with the other, unless the folder was synced.
+    /// Sets the file system properties. If `volume` renumbers files, as FAT does, a crash after an unsynced rename over an existing file
+    /// may lose both files.
     pub fn set_volume(&self, volume: Volume) {
         self.state().volume = volume;
     }
 
-    /// The operations so far.
+    /// Returns the operation counters.
     pub fn counts(&self) -> Counts {
         self.state().counts
     }
@@ -101,7 +101,7 @@ impl SimulatedDisk {
         self.state().faults = faults;
     }
 
-    /// The power fails and returns: unsynced changes survive at random. Cancels all faults.
+    /// Simulates a power failure and a reboot: unsynced changes survive at random. Cancels all faults.
     pub fn crash(&self) {
         let mut state = self.state();
         let state = &mut *state;
@@ -114,12 +114,12 @@ impl SimulatedDisk {
         state.restart();
     }
 
-    /// The process is killed: nothing is lost, nothing becomes durable, all handles become invalid. Cancels all faults.
+    /// Simulates a killed process: nothing is lost, nothing becomes durable, and all handles become invalid. Cancels all faults.
     pub fn kill(&self) {
         self.state().restart();
     }
 
-    /// An independent copy of the disk as it is now.
+    /// Returns an independent image of the disk in its current state.
     #[must_use]
     pub fn fork(&self, seed: u64) -> Self {
         let state = self.state();
@@ -134,7 +134,7 @@ impl SimulatedDisk {
         Self { state: Arc::new(Mutex::new(forked)) }
     }
 
-    /// A copy of its current files, as restored from a backup: they get new file numbers.
+    /// Returns a file-level copy of the disk, as restored from a backup: the files get new inode numbers.
     #[must_use]
     pub fn copied(&self, seed: u64) -> Self {
         let copy = self.fork(seed);
@@ -149,7 +149,7 @@ impl SimulatedDisk {
         copy
     }
 
-    /// The names in a folder, in ascending order.
+    /// Returns the names in a directory, in ascending order.
     pub fn names(&self, folder: impl AsRef<Path>) -> Vec<String> {
         let state = self.state();
         state
@@ -159,19 +159,19 @@ impl SimulatedDisk {
             .unwrap_or_default()
     }
 
-    /// The bytes of a file, if it is there.
+    /// Returns the content of a file, or `None` if the file is missing.
     pub fn bytes(&self, file: impl AsRef<Path>) -> Option<Vec<u8>> {
         let state = self.state();
         Some(state.files[state.find(file.as_ref())?].now.clone())
     }
 
-    /// How many bytes were ever written to a file.
+    /// Returns the total number of bytes ever written to a file.
     pub fn written_bytes(&self, file: impl AsRef<Path>) -> u64 {
         let state = self.state();
         state.find(file.as_ref()).map_or(0, |id| state.files[id].written)
     }
 
-    /// Damages a file durably, without any handle noticing. Does nothing if the file is missing.
+    /// Changes a file's content durably with `how`, bypassing all handles. Does nothing if the file is missing.
     pub fn damage(&self, file: impl AsRef<Path>, how: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
         if let Some(id) = state.find(file.as_ref()) {
@@ -186,8 +186,8 @@ impl SimulatedDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an operation of a handle that was opened after `restarts` restarts, and fails it if planned. A failed operation was begun, so
-    /// `effect` may still reach the disk.
+    /// Counts an operation of a handle opened after `restarts` restarts, and applies `effect` unless a fault is planned. An operation
+    /// that a power failure interrupts has begun, so its `effect` may still reach the disk.
     fn operate<T>(
         &self,
         restarts: u64,
@@ -213,7 +213,7 @@ impl SimulatedDisk {
             return Err(io::Error::other("the power failed"));
         }
         if let Some((_, error)) = state.faults.fail_at.filter(|(at, _)| *at == number) {
-            // After a failed sync the data is readable, considered clean, and never written.
+            // After a failed sync the data is readable, marked clean, and never written.
             if let Operation::Sync(file) = kind {
                 state.files[file].unsynced.clear();
             }
@@ -239,6 +239,7 @@ impl State {
         self.locks.clear();
     }
 
+    /// Fails if the power is off, or if the handle was opened before the latest restart.
     fn check(&self, restarts: u64) -> io::Result<()> {
         if self.has_power && restarts == self.restarts {
             Ok(())

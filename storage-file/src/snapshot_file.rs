@@ -1,6 +1,6 @@
-//! The byte form of a snapshot: a header with its mark, checksummed blocks of equal length, and a footer.
+//! Encoding of a snapshot file: a header with the snapshot mark, checksummed blocks, and a footer.
 //!
-//! The blocks have equal length, whatever chunks were written, so that an offset can be found by division.
+//! Blocks have a fixed size regardless of the chunks written, so that the block of an offset is found by division.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,19 +14,19 @@ use crate::disk::{File, Folder, is_full};
 use crate::recycled::Recycled;
 
 const MAGIC: [u8; 8] = *b"QRMSNAP\n";
-/// The version this program writes, and the newest it reads.
+/// Format version that this program writes, and the newest version that it reads.
 const FORMAT_VERSION: u32 = 1;
 const END_MAGIC: [u8; 8] = *b"QRMSEND\n";
-/// The header without the membership.
+/// Header size in bytes, without the membership.
 const HEADER_BYTES: usize = 64;
-/// The largest size of a membership.
+/// Maximum size of the encoded membership in bytes.
 const MEMBERSHIP_BYTES_MAX: usize = Membership::BYTES_MAX;
-/// The length of each block but the last, which may be shorter.
+/// Data size of a block in bytes. The last block may be shorter.
 const BLOCK_BYTES: usize = 256 << 10;
-/// The length and the checksum before each block.
+/// Size in bytes of the length and checksum that precede each block.
 const BLOCK_HEADER_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 24;
-/// Synced at this interval, so that the final sync is short and does not delay those of the log.
+/// Number of bytes between syncs, so that the final sync is short and does not delay the log's syncs.
 const SYNC_BYTES: u64 = 8 << 20;
 
 fn checksum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
@@ -34,13 +34,13 @@ fn checksum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(seed, bytes)
 }
 
-/// The unfinished file of a snapshot.
+/// A snapshot file that is being written.
 pub(crate) struct UnfinishedFile {
     file: Arc<dyn File>,
-    /// Segment files whose space it may take.
+    /// Recycled segment files, which are deleted if the snapshot needs their space.
     recycled: Arc<Recycled>,
     salt: u64,
-    /// The bytes that do not fill a block yet.
+    /// Buffered bytes that do not fill a block yet.
     rest: Vec<u8>,
     blocks: u64,
     end: u64,
@@ -76,8 +76,8 @@ impl UnfinishedFile {
         Ok(Self { file, recycled, salt, rest: Vec::new(), blocks: 0, end, synced: 0 })
     }
 
-    /// Resumes the file with this name, up to its first incomplete block, which a crash or damage may have left. `None` if it is missing,
-    /// or belongs to a snapshot with another mark or a length other than `len`.
+    /// Reopens the partial file `name`, and truncates it before its first incomplete or damaged block. `len` is the length of the
+    /// complete snapshot. Returns `None` if the file is missing or belongs to another snapshot.
     pub(crate) fn resume(
         folder: &dyn Folder,
         name: &str,
@@ -102,7 +102,7 @@ impl UnfinishedFile {
             }
             match read_block(&*file, end, salt, blocks, bytes)? {
                 Some(_) if bytes == BLOCK_BYTES => (blocks, end) = (blocks + 1, next),
-                Some(last) => rest = last.to_vec(), // the end of the file is written again after it
+                Some(last) => rest = last.to_vec(), // the short last block is rewritten by `finish`
                 None => break,
             }
         }
@@ -141,6 +141,7 @@ impl UnfinishedFile {
         Ok(())
     }
 
+    /// Writes the last block and the footer, and syncs the file.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         let len = self.len();
         if !self.rest.is_empty() {
@@ -158,7 +159,8 @@ impl UnfinishedFile {
         self.sync()
     }
 
-    /// If only the sync reports a full disk, this snapshot is lost, but space is freed for the next one.
+    /// Syncs the file. If the sync reports a full disk, this snapshot fails, and a recycled file is deleted to make space for the next
+    /// snapshot.
     fn sync(&self) -> io::Result<()> {
         let synced = self.file.sync();
         if synced.as_ref().is_err_and(is_full) {
@@ -168,6 +170,7 @@ impl UnfinishedFile {
     }
 }
 
+/// A complete snapshot file with a verified header and footer. Blocks are verified when they are read.
 pub(crate) struct FinishedFile {
     file: Arc<dyn File>,
     path: PathBuf,
@@ -212,7 +215,7 @@ impl FinishedFile {
         self.len
     }
 
-    /// The bytes from `offset` on, at most to the end of their block.
+    /// Reads up to `bytes_max` bytes at `offset`, but not beyond the end of their block.
     pub(crate) fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         if offset >= self.len {
             return Ok(Bytes::new());
@@ -229,7 +232,7 @@ impl FinishedFile {
     }
 }
 
-/// The bytes of the block with this number, which begins at `at` and holds `len`. `None` if it is damaged.
+/// Reads the block `number`, which begins at the offset `at` and holds `len` bytes. Returns `None` if the block is damaged.
 fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> io::Result<Option<Bytes>> {
     let mut block = vec![0; BLOCK_HEADER_BYTES + len];
     file.read_at(&mut block, at)?;
@@ -246,7 +249,8 @@ fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
     StorageError::Corrupt { file, offset, problem }
 }
 
-/// The mark, the salt and the offset of the first block; or only the version if it is newer. `None` if damaged.
+/// Returns the mark, the salt and the offset of the first block, or `Err` with an unsupported version. Returns `None` if the header is
+/// damaged.
 fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;
@@ -266,6 +270,7 @@ fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> 
     Some(Ok((SnapshotMark { index, generation, membership }, salt, start as u64)))
 }
 
+/// Returns the snapshot's length in bytes, or `None` if the footer is damaged.
 fn decode_footer(bytes: &[u8], salt: u64) -> Option<u64> {
     let mut from = bytes.strip_prefix(&END_MAGIC)?;
     let len = from.try_get_u64_le().ok()?;
@@ -274,7 +279,7 @@ fn decode_footer(bytes: &[u8], salt: u64) -> Option<u64> {
     (stated == checksum(salt, u64::MAX, &bytes[..FOOTER_BYTES - 4])).then_some(len)
 }
 
-/// The end of the blocks for this many bytes.
+/// Returns the end offset of the blocks that hold `len` bytes and begin at `start`.
 fn blocks_end(start: u64, len: u64) -> Option<u64> {
     let headers = len.div_ceil(BLOCK_BYTES as u64).checked_mul(BLOCK_HEADER_BYTES as u64)?;
     start.checked_add(len)?.checked_add(headers)

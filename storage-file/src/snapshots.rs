@@ -1,4 +1,4 @@
-//! [`FileSnapshots`]: snapshots in the folder `snapshots/`, one file each.
+//! [`FileSnapshots`]: snapshots in the directory `snapshots/`, one file each.
 //!
 //! ```text
 //! 00000000000003e8.snap      finished, durable, up to entry 1000
@@ -6,11 +6,12 @@
 //! 0000000000000bb8.<disk>.<length>.part      being received, with the sender's disk and the length
 //! ```
 //!
-//! A snapshot is written under a temporary name, synced and renamed, so it exists completely or not at all. All file work happens in the
-//! store's background thread, so that a chunk never blocks a single-threaded runtime. A snapshot from another node survives a crash up to
-//! its last complete block and is resumed there; each block is checked.
+//! A snapshot is written under a temporary name, synced and renamed, so it appears atomically. All file I/O runs on the background
+//! thread, so a chunk never blocks a single-threaded runtime. A partly received snapshot survives a crash. The transfer resumes after the
+//! last complete block, and each block is verified.
 //!
-//! On a full disk a snapshot gets the space of the segment files kept for reuse, because the log can only be compacted after a snapshot.
+//! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log can only be compacted after a
+//! snapshot.
 
 mod blocks;
 mod folder;
@@ -41,20 +42,20 @@ use crate::snapshots::blocks::Blocks;
 use crate::snapshots::folder::folder;
 pub(crate) use crate::snapshots::folder::{FOLDER, SnapshotFolder};
 
-/// The suffix of snapshots that are being received from other nodes.
+/// File name suffix of a snapshot that is being received from another node.
 const ARRIVING: &str = ".part";
 
-/// The snapshots beside a [`FileLog`](crate::FileLog).
+/// The [`SnapshotStorage`] of a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
     pub(crate) home: SnapshotFolder,
     pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
-    /// Numbers the unfinished files; shared by all handles of one log.
+    /// Counter that gives temporary files unique names. Shared by all handles of a log.
     pub(crate) begun: Arc<AtomicU64>,
 }
 
 impl FileSnapshots {
-    /// Runs `make` on the folder in the background, and returns a writer for its result.
+    /// Runs `make` on the I/O thread to create or resume a file, and returns a writer for that file.
     async fn write(
         &self,
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
@@ -83,6 +84,7 @@ fn index_of(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_suffix(".snap")?, 16).ok()
 }
 
+/// Returns the log indices of the finished snapshots, in ascending order.
 fn finished(folder: &dyn Folder) -> io::Result<Vec<u64>> {
     let mut indices: Vec<u64> = folder.list()?.iter().filter_map(|name| index_of(name)).collect();
     indices.sort_unstable();
@@ -94,47 +96,47 @@ fn name_arriving(delivery: &IncomingSnapshot) -> String {
     format!("{:016x}.{:032x}.{len:016x}{ARRIVING}", mark.index.0, store.0)
 }
 
-/// Removes partly received snapshots, except those to keep.
+/// Removes the partly received snapshots for which `is_kept` returns `false`.
 fn remove_arriving(folder: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
     let names = folder.list()?.into_iter().filter(|name| name.ends_with(ARRIVING));
     names.filter(|name| !is_kept(name)).try_for_each(|name| folder.remove(&name))
 }
 
-/// Removes all but the newest finished snapshot, and partly received ones that are not newer. Files that are still being read or written
-/// stay open.
+/// Removes all finished snapshots but the newest, and partly received snapshots that are not newer. Open readers and writers are not
+/// affected.
 fn remove_overtaken(folder: &dyn Folder) -> io::Result<()> {
     let mut indices = finished(folder)?;
     let Some(newest) = indices.pop().map(name) else { return Ok(()) };
     for older in indices.into_iter().map(name) {
-        // Without the claim the system frees the file at once, which only delays the log.
+        // Without the guard the kernel frees the whole file at once, which only delays the log.
         let _blocks = Blocks::claim(&folder.path().join(&older));
         folder.remove(&older)?;
     }
     remove_arriving(folder, |name| *name > *newest)
 }
 
-/// Removes the unfinished files that a crash left, and makes the finished ones durable.
+/// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes the finished snapshots durable.
 pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> {
     remove_leftovers_in(&*folder(parent)?)
 }
 
-/// The same in a folder of snapshots.
+/// Removes temporary and obsolete files from the snapshot directory `folder`, and makes the finished snapshots durable.
 pub(crate) fn remove_leftovers_in(folder: &dyn Folder) -> Result<(), StorageError> {
     let remove = || {
         for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
             folder.remove(&name)?;
         }
-        // The newest is made durable before older ones are removed.
+        // The newest snapshot must be durable before older snapshots are removed.
         folder.sync()?;
         remove_overtaken(folder)?;
-        // Of the partly received ones, only the newest is kept.
+        // Keep only the newest partly received snapshot.
         let arriving = folder.list()?.into_iter().filter(|name| name.ends_with(ARRIVING)).max();
         remove_arriving(folder, |name| arriving.as_deref() == Some(name))
     };
     remove().map_err(StorageError::io("cannot clean up", folder.path()))
 }
 
-/// Repeats the log's identity beside the snapshots, so that a removed log is missed.
+/// Writes a copy of `IDENTITY` into the snapshot directory, so that a deleted log is detected.
 pub(crate) fn repeat_identity(
     parent: &dyn Folder,
     identity: &Identity,
@@ -147,6 +149,7 @@ pub(crate) fn repeat_identity(
     identity::create(&*folder, identity, store)
 }
 
+/// Returns the mark of the newest snapshot of group 0.
 pub(crate) fn newest(parent: &dyn Folder) -> Result<Option<SnapshotMark>, StorageError> {
     Ok(newest_file(&*folder(parent)?)?.map(|file| file.mark().clone()))
 }
@@ -156,11 +159,12 @@ fn newest_file(folder: &dyn Folder) -> Result<Option<FinishedFile>, StorageError
     indices.last().map(|index| FinishedFile::open(folder, &name(*index))).transpose()
 }
 
+/// Returns the store ID in `snapshots/IDENTITY`, or `None` if that file is missing or damaged.
 pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
     identity::store_of(&*folder(parent)?)
 }
 
-/// Reads the whole newest snapshot. Returns its last entry.
+/// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
 #[cfg(feature = "tool")]
 pub(crate) fn verify(home: &SnapshotFolder) -> Result<consensus_api::Index, StorageError> {
     let Some(file) = newest_file(&*home.open()?)? else { return Ok(consensus_api::Index::ZERO) };
@@ -190,7 +194,7 @@ impl SnapshotStorage for FileSnapshots {
         self.write(move |folder| {
             let from_there = format!(".{:032x}.", delivery.store.0);
             let (mark, len) = (delivery.mark, delivery.len);
-            // If the file cannot be resumed, or not even read, a new one is begun.
+            // If the partial file cannot be resumed or read, start over.
             let resumed =
                 UnfinishedFile::resume(&*folder, &name_new, (&mark, len), &recycled).unwrap_or_default();
             let is_kept = |name: &str| !name.contains(&from_there) || resumed.is_some() && *name == name_new;
@@ -220,16 +224,16 @@ impl SnapshotStorage for FileSnapshots {
     }
 }
 
-/// An unfinished snapshot file. Dropping removes it, unless it is resumable.
+/// A snapshot that is being written. Dropping it removes the file, unless the transfer can be resumed.
 struct UnfinishedSnapshot {
     folder: Arc<dyn Folder>,
     recycled: Arc<Recycled>,
     name_new: String,
     mark: SnapshotMark,
     path: PathBuf,
-    /// `None` once finished or failed.
+    /// `None` once the snapshot is finished or has failed.
     file: Option<UnfinishedFile>,
-    /// It comes from another node, and is resumed if this process ends before it is complete.
+    /// True for a snapshot from another node, whose partial file is kept across restarts.
     is_resumable: bool,
 }
 
@@ -256,13 +260,13 @@ impl UnfinishedSnapshot {
     fn finish(&mut self) -> Result<(), StorageError> {
         let file = self.file.take().ok_or(StorageError::Poisoned)?;
         if self.newest().is_ok_and(|newest| newest > Some(self.mark.index.0)) {
-            return Ok(()); // it is outdated, and may have been removed already
+            return Ok(()); // a newer snapshot exists, and this file may have been removed already
         }
         let name = name(self.mark.index.0);
         let finish = || {
             file.finish()?;
-            // Two snapshots with the same mark may differ in their bytes, and a peer that is receiving the first must not get bytes of
-            // the second.
+            // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their bytes, and a peer that is receiving the
+            // existing snapshot must not get bytes of the new snapshot.
             if !FinishedFile::open(&*self.folder, &name).is_ok_and(|first| *first.mark() == self.mark) {
                 self.recycled.with_room(|| self.folder.rename(&self.name_new, &name))?;
             }
@@ -278,7 +282,7 @@ impl UnfinishedSnapshot {
         Ok(())
     }
 
-    /// Whether it is intact, and newer than all finished ones.
+    /// Returns whether the partial file is intact and newer than all finished snapshots.
     fn is_wanted_yet(&self) -> bool {
         self.file.is_some() && self.newest().is_ok_and(|newest| newest < Some(self.mark.index.0))
     }
@@ -291,15 +295,15 @@ impl UnfinishedSnapshot {
 impl Drop for UnfinishedSnapshot {
     fn drop(&mut self) {
         if !self.is_resumable || !self.is_wanted_yet() {
-            // A finished file is already renamed. If the removal fails, the next start repeats it.
+            // A finished file is already renamed. If the removal fails, the next start retries.
             drop(self.folder.remove(&self.name_new));
         }
     }
 }
 
-/// An open file that is released on the I/O thread: closing a removed file of many GB takes a while, and would block a runtime.
+/// A value that is dropped on the I/O thread. Closing an unlinked file of many GB is slow, and would block the runtime.
 struct Held<T: Send + Sync + 'static> {
-    /// `None` only while it is being dropped.
+    /// `None` only during `drop`.
     value: Option<Arc<T>>,
     io_thread: IoThread,
 }
@@ -353,7 +357,7 @@ impl SnapshotWriter for FileSnapshotWriter {
 }
 
 struct FileSnapshotReader {
-    /// With the claim that keeps it whole once a newer snapshot has replaced it.
+    /// The file, and the guard that keeps it from being truncated after a newer snapshot replaces it.
     file: Held<(FinishedFile, Option<Blocks>)>,
 }
 

@@ -1,10 +1,10 @@
-//! The spare: the next segment, prepared in the background, so that switching to it costs the log nothing. It is also the space reserve:
-//! as soon as there is no space for a spare the log reports it, while it still has a segment to write to.
+//! The spare: the next segment file, preallocated in the background so that rotation adds no latency. The spare is also the space
+//! reserve: the log reports a full disk as soon as no spare can be allocated, while the current segment still has space.
 //!
-//! A new file is filled with zeros before use, so that a sync writes only data and does not change the file's length or extents. That
-//! takes as much disk time as the log itself, so it proceeds at the log's pace in small pieces that delay other work little. A reused
-//! file has its blocks already and only gets the mark of a spare: its old bytes stay, and the salt keeps them from passing as new ones.
-//! Either file gets its final name last.
+//! A new file is filled with zeros, so that later syncs write only data and do not change the file's length or extents. Zero-filling
+//! takes as much disk time as the log itself, so it follows the log's write rate in small chunks. A recycled file already has its blocks
+//! and only gets the spare's magic. Its old bytes stay, and the new salt invalidates their checksums. In both cases the file gets its
+//! final name last.
 
 mod allocation;
 
@@ -19,31 +19,33 @@ use crate::recycled::Recycled;
 use crate::shared::{Shared, lock};
 pub(crate) use allocation::{Allocation, adopt, prepare};
 
+/// The writer's handle for requesting and taking the next segment file.
 pub(crate) struct Spare {
     io_thread: IoThread,
     preallocator: Arc<Preallocator>,
 }
 
-/// Prepares spares in the background.
+/// State and jobs of the thread that preallocates spares.
 struct Preallocator {
     folder: Arc<dyn Folder>,
     segment_bytes: u64,
     shared: Arc<Shared>,
     recycled: Arc<Recycled>,
     state: Mutex<State>,
-    /// How much of the next spare must be filled by now. The maximum once it is complete, so that no more work is requested.
+    /// Number of bytes of the spare that should be filled by now. `u64::MAX` once the spare is complete, so that no more jobs are posted.
     wanted_bytes: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
-    /// From the request on, until the spare is ready or has failed.
+    /// True from the request until the spare is ready or has failed.
     is_preparing: bool,
-    /// A partly filled spare that is not being worked on.
+    /// A partly filled spare that no job is working on.
     begun: Option<Allocation>,
     ready: Option<Result<Arc<dyn File>, StorageError>>,
+    /// True if there was no disk space for the last spare.
     is_full: bool,
-    /// Whether there was no space to extend the current segment.
+    /// True if there was no disk space to write to or extend the current segment.
     is_lacking: bool,
 }
 
@@ -73,8 +75,8 @@ impl Spare {
         Self { io_thread, preallocator: Arc::new(preallocator) }
     }
 
-    /// Begins to prepare segment `seq`, unless that is under way or done, and fills this much of it for now. If there was no space to
-    /// extend the current segment, also frees a kept file.
+    /// Starts preallocating the segment `seq`, unless that is in progress or done, and fills its first `wanted_bytes`. Also deletes a
+    /// recycled file if the current segment lacks space.
     pub(crate) fn request(&self, seq: u64, wanted_bytes: u64) {
         let preallocator = &self.preallocator;
         if lock(&preallocator.state).is_lacking {
@@ -92,7 +94,7 @@ impl Spare {
         }
     }
 
-    /// Fills this much of the spare, if one is being prepared. Costs nothing unless it is at least a piece more than before.
+    /// Fills the first `wanted_bytes` of the spare in progress. Posts no job unless the target grows by at least one chunk.
     pub(crate) fn fill(&self, wanted_bytes: u64) {
         let wanted_bytes = whole_pieces(wanted_bytes);
         if self.preallocator.wanted_bytes.load(Ordering::Relaxed) < wanted_bytes {
@@ -106,22 +108,22 @@ impl Spare {
         self.io_thread.post(move || job(&preallocator));
     }
 
-    /// Whether the requested spare is ready or has failed.
+    /// Returns whether the requested spare is ready or has failed.
     pub(crate) fn is_ready(&self) -> bool {
         lock(&self.preallocator.state).ready.is_some()
     }
 
-    /// The spare, if it is ready. Never waits.
+    /// Takes the spare if it is ready. Never blocks.
     pub(crate) fn take(&self) -> Result<Option<Arc<dyn File>>, StorageError> {
         lock(&self.preallocator.state).ready.take().transpose()
     }
 
-    /// Whether there was no space for a spare, or to extend the current segment.
+    /// Returns whether there was no disk space for a spare or for the current segment.
     pub(crate) fn is_full(&self) -> bool {
         !lock(&self.preallocator.state).has_room()
     }
 
-    /// Sets whether there was no space to extend the current segment.
+    /// Records whether the current segment lacks disk space.
     pub(crate) fn set_lacking(&self, is_lacking: bool) {
         let mut state = lock(&self.preallocator.state);
         if state.is_lacking || is_lacking {
@@ -133,7 +135,7 @@ impl Spare {
 
 impl Drop for Spare {
     fn drop(&mut self) {
-        // Stops work that is under way.
+        // Stops the zero-filling in progress.
         self.preallocator.wanted_bytes.store(0, Ordering::Relaxed);
     }
 }
@@ -160,6 +162,7 @@ impl Preallocator {
         }
     }
 
+    /// Fills the spare up to `wanted_bytes`. Publishes the result if the spare is complete or has failed.
     fn work(&self, begun: Result<Allocation, StorageError>) {
         let wanted = || self.wanted_bytes.load(Ordering::Relaxed);
         let filled = begun.and_then(|allocation| allocation.fill(&*self.folder, wanted));
@@ -174,12 +177,12 @@ impl Preallocator {
         let mut state = lock(&self.state);
         state.is_preparing = false;
         state.is_full = matches!(finished, Err(StorageError::Full { .. }));
-        // The log can continue in the spare, so it need not extend the current segment.
+        // The log can continue in the spare, so the current segment need not be extended.
         state.is_lacking &= finished.is_err();
         self.shared.set_full(!state.has_room());
         state.ready = match finished {
             Err(StorageError::Full { .. }) => None,
-            // The log continues in the current segment and asks again.
+            // The log continues in the current segment, and requests a spare again later.
             Err(StorageError::Io { source, .. }) if is_out_of_files(&source) => {
                 tracing::warn!(
                     "cannot create the log's next segment: too many files are open; trying again later"

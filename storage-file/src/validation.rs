@@ -1,4 +1,4 @@
-//! Validates or refuses a folder, and carries out the operator's answer to a refusal.
+//! Validates a data directory at startup, creates a new log if there is none, and applies the [`RecoveryMode`] to a rejected log.
 
 use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 
@@ -16,68 +16,71 @@ use crate::snapshots;
 use crate::window::Window;
 use crate::writer;
 
-/// What the operator confirms after the log of a node was refused. Each refusal names the store.
+/// The operator's decision about a log that would be rejected at startup. Each error about a damaged log names the store ID.
 ///
-/// A node that forgets its votes or acknowledgements can make its cluster lose committed entries: it may vote for two leaders in one
-/// term, or promise the same slot twice. Receiving the whole log again does not help, because the log does not contain votes. Only a
-/// **membership change** helps. Once a membership without the node is committed, its earlier votes no longer count; and when it is added
-/// again, it cannot vote until it holds the whole log. So a damaged, lost or outdated log is never replaced by an empty one without such
-/// a change, which [`Quarantine`](Self::Quarantine) leaves to the cluster.
+/// A node that loses its votes or acknowledgements can make the cluster lose committed entries: the node may vote for 2 leaders in one
+/// term, or promise the same slot twice. Replicating the log again does not help, because the log does not contain votes. Only a
+/// **membership change** helps. Once a membership without the node is committed, the node's earlier votes no longer count. When the node
+/// is added again, it cannot vote until it holds the whole log. A damaged, lost or outdated log must therefore never be replaced by an
+/// empty log without such a change. With [`Quarantine`](Self::Quarantine), the cluster makes that change.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum RecoveryMode {
-    /// Accepts only an intact log in its original folder. The default.
+    /// Accepts only an intact log in its original directory. The default.
     #[default]
     Strict,
-    /// The folder was moved or copied. It holds the newest state of its node, and no other copy will ever be used again.
+    /// Accepts a directory that was moved or copied. The directory must hold the node's newest state, and no other copy may ever be used
+    /// again.
     AcceptMoved,
-    /// If the log is damaged, the node rejoins by itself without its content. Everything but the snapshots is set aside, under names that
-    /// end in `aside`, and the node begins a new store in quarantine: it cannot vote, and its messages do not count, until the cluster
-    /// has readmitted it and the leader has sent it everything. That requires a majority without this node, and an engine that can change
-    /// its members.
+    /// Lets a node with a damaged log rejoin the cluster automatically, without the log's content. All files but the snapshots are
+    /// renamed to `*.aside`, and the node starts a new store in quarantine. The node cannot vote, and its messages do not count, until
+    /// the cluster has readmitted it and the leader has replicated everything to it. Readmission requires a majority without this node,
+    /// and an engine that supports membership changes.
     ///
-    /// Meant to be set permanently. Each start then reads the whole log, not only its summary.
+    /// This mode can be set permanently. Each start then reads the whole log instead of only its summary.
     Quarantine,
-    /// **Unsafe.** If this store is damaged, its log is cut before the damage. The votes, promises and entries after that are forgotten,
-    /// although they were acknowledged: the cluster may lose writes that it has answered, and its members may differ for ever. Use it to
-    /// save what is left after the loss of a majority, and remove it after one start. The part that is cut off is set aside.
+    /// **Unsafe.** Truncates the log of the given store before the first damage. Later votes, promises and entries are lost although they
+    /// were acknowledged: the cluster may lose acknowledged writes, and its members may diverge permanently. Use this mode to save what
+    /// is left after the loss of a majority, and remove it after one start. The truncated data is kept in `*.aside` files.
     UnsafeTruncate(StoreId),
-    /// The former name of [`UnsafeTruncate`](Self::UnsafeTruncate). It does the same.
+    /// Former name of [`UnsafeTruncate`](Self::UnsafeTruncate), with the same effect.
     #[deprecated(note = "it is called `UnsafeTruncate`")]
     #[doc(hidden)]
     UnsafeCut(StoreId),
 }
 
-/// The former name of [`RecoveryMode`].
+/// Former name of [`RecoveryMode`].
 #[deprecated(note = "it is called `RecoveryMode`")]
 pub type Confirmed = RecoveryMode;
 
 #[allow(non_upper_case_globals, reason = "they were variants")]
 impl RecoveryMode {
-    /// The former name of [`Strict`](Self::Strict).
+    /// Former name of [`Strict`](Self::Strict).
     #[deprecated(note = "it is called `Strict`")]
     pub const Nothing: Self = Self::Strict;
-    /// The former name of [`AcceptMoved`](Self::AcceptMoved).
+    /// Former name of [`AcceptMoved`](Self::AcceptMoved).
     #[deprecated(note = "it is called `AcceptMoved`")]
     pub const Moved: Self = Self::AcceptMoved;
 }
 
 impl RecoveryMode {
-    /// Whether the damaged log of this store is to be truncated.
+    /// Returns whether this mode allows truncating a damaged log of `store`.
     #[allow(deprecated, reason = "the former name does the same")]
     fn truncates(self, store: StoreId) -> bool {
         matches!(self, Self::UnsafeTruncate(named) | Self::UnsafeCut(named) if named == store)
     }
 }
 
+/// A log that passed validation, or was newly created.
 pub(crate) struct Validated {
     pub(crate) store: StoreId,
-    /// It replaced a refused one.
+    /// True if the store replaced a damaged store.
     pub(crate) is_substitute: bool,
     pub(crate) recovery: RecoveredLog,
 }
 
-/// Finds or creates the log in `folder`. Changes nothing if the log is refused.
+/// Recovers or creates the log in `folder`, and applies the recovery mode if the log is damaged. Without a matching mode, a rejected log
+/// is not changed.
 pub(crate) fn validate(
     folder: &dyn Folder,
     identity: &Identity,
@@ -92,7 +95,7 @@ pub(crate) fn validate(
         (RecoveryMode::Quarantine, _) if is_lost(&refusal) => {
             let refused = store.unwrap_or_default();
             aside::all(folder, refused)?;
-            // Until the new log exists, the snapshots prove that there was one.
+            // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
             create(folder, identity, true)?;
             let mut found = find(folder, identity, config, None)?;
             let refusal = refusal.to_string();
@@ -105,7 +108,7 @@ pub(crate) fn validate(
         }
         (mode, Some(named)) if mode.truncates(named) => {
             let newest = snapshots::newest(folder)?;
-            // Each cut removes segments or shortens one, so this ends.
+            // The loop ends, because each truncation removes segments or shortens a segment.
             while let StorageError::Corrupt { file, offset, .. } = &refusal {
                 let is_cut = aside::cut(folder, file, *offset, named)?;
                 match find(folder, identity, config, newest.as_ref()) {
@@ -124,19 +127,19 @@ pub(crate) fn validate(
     }
 }
 
-/// Whether a refusal concerns data that the log holds or has lost.
+/// Returns whether `error` reports damaged data or a copied directory, the errors to which a recovery mode may apply.
 fn is_of_contents(refusal: &StorageError) -> bool {
     matches!(refusal, StorageError::Corrupt { .. } | StorageError::Foreign { field: copy_guard::FIELD, .. })
 }
 
-/// Whether data is lost for good. Otherwise another version or another setting can still read it. If all nodes of a cluster gave up such
-/// a log, none could supply it again.
+/// Returns whether `error` reports permanent data loss. Otherwise another version or setting can still read the log. If all nodes of a
+/// cluster quarantined such a log, no node could replicate it again.
 fn is_lost(refusal: &StorageError) -> bool {
     let StorageError::Corrupt { problem, .. } = refusal else { return false };
     !problem.contains(operation::NEWER) && !problem.contains(recovery::WHOLE)
 }
 
-/// Adds the number of the store to the refusal.
+/// Appends the store ID to the message of a [`StorageError::Corrupt`].
 pub(crate) fn naming(mut refusal: StorageError, store: Option<StoreId>) -> StorageError {
     if let (StorageError::Corrupt { problem, .. }, Some(store)) = (&mut refusal, store) {
         *problem = format!("{problem} (this is store {store})");
@@ -144,7 +147,7 @@ pub(crate) fn naming(mut refusal: StorageError, store: Option<StoreId>) -> Stora
     refusal
 }
 
-/// The id of the store that is or was in the folder, from whatever file still has it.
+/// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
 pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
     if let Some(store) = identity::store_of(folder)?.or(snapshots::store_of(folder)?) {
         return Ok(Some(store));
@@ -154,7 +157,7 @@ pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageEr
     Ok(segments.next().map(|segment| segment.header.store))
 }
 
-/// Recovers the log in the folder. If it was cut, the `newest` snapshot may replace missing segments.
+/// Recovers the log, or creates a log if there is none. After an unsafe truncation, the snapshot `newest` may replace missing segments.
 fn find(
     folder: &dyn Folder,
     identity: &Identity,
@@ -164,11 +167,11 @@ fn find(
     let (store, is_substitute) =
         if is_there(folder)? { identity::check(folder, identity)? } else { create(folder, identity, false)? };
     copy_guard::check(folder, store, config.takes_copies())?;
-    // A simulator needs the same operations in the same order in each run.
+    // Simulation needs a deterministic I/O order.
     let threads = if config.inline { 1 } else { recovery::threads() };
     let recovery = recovery::recover(folder, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
-        // A start does not check small entries that are stored together. So the refusal may have come from a reader.
+        // Recovery skips the checksums of small entries that are stored together, so the damage may be visible only to a reader.
         recovery
             .logs
             .iter()
@@ -177,7 +180,7 @@ fn find(
     Ok(Validated { store, is_substitute, recovery })
 }
 
-/// Creates a new log, which may replace one that was set aside.
+/// Creates a new log. Returns its store ID, and whether it replaces a log that was set aside.
 fn create(
     folder: &dyn Folder,
     identity: &Identity,
@@ -193,7 +196,7 @@ fn create(
     Ok((store, is_substitute))
 }
 
-/// Whether there is a log. A log that lacks only its IDENTITY is refused.
+/// Returns whether `folder` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
 pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
     let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
     if names.iter().any(|name| name == identity::FILE) {
@@ -204,7 +207,7 @@ pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
         let problem = format!("it is missing, though the snapshots of store {gone} are there; {REMEDY}");
         return Err(StorageError::Corrupt { file, offset: 0, problem });
     }
-    // The identity is written last, so without it there can only be the remains of an interrupted creation.
+    // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted creation may exist.
     let segments = recovery::list(folder)?;
     if segments.iter().any(|seq| *seq != 1) || (segments == [1] && holds_batches(folder)?) {
         let file = folder.path().join(identity::FILE);
@@ -214,6 +217,7 @@ pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
     Ok(false)
 }
 
+/// Returns whether segment 1 is longer than its header.
 fn holds_batches(folder: &dyn Folder) -> Result<bool, StorageError> {
     let Some(segment) = Segment::open(folder, 1)? else { return Ok(false) };
     Ok(Window::new(&segment, folder)?.file_bytes() > segment::HEADER_BYTES)

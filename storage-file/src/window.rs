@@ -1,4 +1,4 @@
-//! A window on a segment's file, which is read from front to back with large reads and little memory.
+//! [`ReadBuffer`]: reads a segment file sequentially with large reads and little memory.
 
 use std::sync::Arc;
 
@@ -7,16 +7,18 @@ use consensus_api::StorageError;
 use crate::disk::{File, Folder};
 use crate::segment::Segment;
 
-/// The size of one read: efficient for a disk, and small enough for a processor's cache.
+/// Size of one read in bytes: efficient for a disk, and small enough for the CPU cache.
 pub(crate) const READ_BYTES: usize = 512 << 10;
 
+/// Sliding read buffer over a segment file.
 pub(crate) struct Window<'a> {
     segment: &'a Segment,
     file: Arc<dyn File>,
     file_bytes: u64,
+    /// File offset of the buffer's first byte.
     start: u64,
     buffer: Vec<u8>,
-    /// The number of valid bytes in the buffer.
+    /// Number of valid bytes in the buffer.
     filled: usize,
 }
 
@@ -27,12 +29,12 @@ impl<'a> Window<'a> {
         Ok(Self { segment, file, file_bytes, start: 0, buffer: Vec::new(), filled: 0 })
     }
 
-    /// The length of the file when it was opened.
+    /// Returns the length that the file had when it was opened.
     pub(crate) const fn file_bytes(&self) -> u64 {
         self.file_bytes
     }
 
-    /// The bytes from `offset` on: `bytes` of them, or as many as the file has. Going back reads the file again.
+    /// Returns `bytes` bytes at `offset`, or fewer at the end of the file. Seeking backwards rereads the file.
     pub(crate) fn at(&mut self, offset: u64, bytes: usize) -> Result<&[u8], StorageError> {
         let there = self.file_bytes.saturating_sub(offset);
         let wanted = usize::try_from(there).unwrap_or(usize::MAX).min(bytes);
@@ -47,7 +49,7 @@ impl<'a> Window<'a> {
         Ok(&self.buffer[from..from + wanted])
     }
 
-    /// Moves to `offset` and reads at least `wanted` bytes from there. Keeps those already read.
+    /// Moves the buffer to `offset` and fills it with at least `wanted` bytes. Bytes that are already buffered are not read again.
     fn advance(&mut self, offset: u64, wanted: usize) -> Result<(), StorageError> {
         let kept = match offset.checked_sub(self.start).and_then(|passed| usize::try_from(passed).ok()) {
             Some(passed) if passed < self.filled => {

@@ -1,8 +1,8 @@
-//! [`WriteGroup`]: submitted batches, encoded as they will be written, with one write and one sync.
+//! [`WriteGroup`]: the encoded batches of one group commit, which share one write and one sync.
 //!
-//! The submitting thread encodes each batch, because the entries are in its processor's cache. So the log's thread, which has a sync
-//! under way meanwhile, need not fetch them. It only adds the header with the batch's position. If the log has moved on to another
-//! segment by then, it recomputes the checksums of the operations ([`WriteGroup::seal`]).
+//! The submitting thread encodes each batch, because the entries are in its CPU cache. The writer thread, which is usually in a sync at
+//! that time, only adds the header with the batch's position. If the log has rotated to another segment in between, the writer also
+//! recomputes the operation checksums ([`WriteGroup::write_header`]).
 
 use consensus_api::{Batch, WriteSeq};
 
@@ -10,24 +10,24 @@ use crate::batch::{self, BatchPosition, Body, HEADER_BYTES};
 use crate::operation::{LogOp, Seed};
 use crate::parts::{self, Part};
 
-/// A larger buffer, left by a huge group, is shrunk.
+/// Buffer capacity in bytes that is kept for reuse. A larger buffer is shrunk.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
 
-/// Batches for one write, encoded in the order in which they will be in the segment.
+/// Encoded batches for one write, in segment order.
 #[derive(Default)]
 pub(crate) struct WriteGroup {
     bytes: Vec<u8>,
     parts: Vec<Part>,
     batches: Vec<Encoded>,
-    /// The number of batches written. The others wait for disk space.
+    /// Number of batches written. The remaining batches wait for disk space.
     written: usize,
 }
 
-/// One batch of a group.
+/// Location and checksum state of one batch in a [`WriteGroup`].
 #[derive(Clone, Copy)]
 pub(crate) struct Encoded {
     pub(crate) seq: WriteSeq,
-    /// Its start and end in the group's bytes; equal if it has no operations.
+    /// Start offset in the group's buffer. Equal to `end` if the batch has no operations.
     pub(crate) start: usize,
     pub(crate) end: usize,
     first_part: usize,
@@ -43,7 +43,8 @@ impl Encoded {
 }
 
 impl WriteGroup {
-    /// Encodes a batch at the end, for a segment with this seed. `log_op` precedes its operations. Its header stays blank.
+    /// Appends `batch`, preceded by `log_op`, with checksums for a segment with `seed`. The batch header stays zeroed until
+    /// `write_header`.
     pub(crate) fn push(&mut self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let (start, first_part) = (self.bytes.len(), self.parts.len());
         let mut body = Body::default();
@@ -66,19 +67,19 @@ impl WriteGroup {
         self.batches.push(Encoded { seq, start, end, first_part, end_of_parts, seed, body });
     }
 
-    /// Writes the header of a batch, now that its position is known. Returns the header's checksum.
+    /// Writes the header of the batch `number` once its position is known. Returns the header's checksum.
     pub(crate) fn seal(&mut self, number: usize, position: &BatchPosition) -> u32 {
         let batch = &mut self.batches[number];
         let bytes = &mut self.bytes[batch.start..batch.end];
         if batch.seed != position.seed {
-            // The log has moved on to another segment in the meantime.
+            // The log has rotated to another segment since the batch was encoded.
             batch.body = Body::seed_again(&mut bytes[HEADER_BYTES..], position.seed);
             batch.seed = position.seed;
         }
         batch.body.seal(bytes, position)
     }
 
-    /// Appends a batch without operations, padded with this many zeros. Returns its header's checksum.
+    /// Appends a batch without operations, padded with `zeros` zeros. Returns the header's checksum.
     pub(crate) fn fill(&mut self, zeros: usize, position: &BatchPosition) -> u32 {
         batch::encode(&[], zeros, position, &mut self.bytes)
     }
@@ -91,12 +92,12 @@ impl WriteGroup {
         &self.bytes
     }
 
-    /// All batches, including written ones.
+    /// Returns all batches, including those already written.
     pub(crate) fn batches(&self) -> &[Encoded] {
         &self.batches
     }
 
-    /// The changes in a batch. Offsets count from the start of its body.
+    /// Returns the parts of `batch`, with offsets relative to the batch body.
     pub(crate) fn parts(&self, batch: &Encoded) -> &[Part] {
         &self.parts[batch.first_part..batch.end_of_parts]
     }

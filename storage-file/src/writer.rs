@@ -1,4 +1,4 @@
-//! The writer: the only code that writes to the log. It writes groups of batches, each with one write and one sync.
+//! [`Writer`]: the only code that appends to segments. Each write group takes one write and one sync.
 
 mod cleaning;
 mod marks;
@@ -31,21 +31,23 @@ pub(crate) use start::{Found, Resources};
 use turnover::Seal;
 pub(crate) use turnover::create_first;
 
-/// Reserved at the end of a segment for one batch without operations, which records that the segment was extended.
+/// Bytes reserved at the end of a segment for one empty batch, which records an extension of the segment.
 const MARK_BYTES: u64 = batch::HEADER_BYTES as u64;
-/// The size of an extension when the next segment is not ready.
+/// Bytes by which a segment is extended when the next segment is not ready.
 const EXTENSION_BYTES: u64 = 1 << 20;
-/// Reserved in a segment for hard state and compactions; at most an eighth of a small segment.
+/// Bytes reserved in a segment for hard state and compactions. Capped at an eighth of a small segment.
 const KEPT_BYTES: u64 = 64 << 10;
-/// The shortest segment during which its successor is filled gradually. A single write takes at most a quarter of it.
+/// Minimum segment size in bytes for preallocating the next segment gradually. A write group takes at most a quarter of this size.
 const PACED_BYTES_MIN: u64 = 16 << 20;
-/// A segment nears its end when less than this fraction is free: as much as may still be under way when the log reports it.
+/// A segment is nearly full when less than `1 / NEARLY_FULL_DIVISOR` of it is free. That space is for the writes in flight when the log
+/// reports the condition.
 const ENDING_PART: u64 = 4;
 
-/// The largest age at which a copy of the folder, restored after the process was killed, may go undetected.
+/// Interval for renewing the copy guard (`PLACE`). After a kill, a restored copy of the directory that is younger than this interval may
+/// go undetected.
 const COPIES_PASS_FOR: Duration = Duration::from_secs(10);
 
-/// The end of the log.
+/// Appends batches to the current segment, and rotates, extends and removes segments.
 pub(crate) struct Writer {
     folder: Arc<dyn Folder>,
     store: StoreId,
@@ -53,61 +55,63 @@ pub(crate) struct Writer {
     background: IoThread,
     recycled: Arc<Recycled>,
     spare: Spare,
-    /// Until then the spare is filled only at the log's pace: the syncs of a start and of an election would wait for its zeros.
+    /// End of the startup phase, during which the spare is filled only at the log's write rate. Zero-filling would delay the syncs of
+    /// startup and the first election.
     starts_until: Option<Instant>,
     segment_bytes: u64,
     shared_segments_max: u64,
     cleaning: Cleaning,
-    /// The number of the last submitted batch that was written.
+    /// Sequence number of the last submitted batch that was written.
     last_written: WriteSeq,
-    /// The segments on disk, oldest first; the last is the current one.
+    /// Segments on disk, oldest first. The last element is the current segment.
     segments: Arc<Mutex<VecDeque<Arc<Segment>>>>,
     segment: Arc<Segment>,
     file: Arc<dyn File>,
-    /// The durable length of that file. Nothing is written beyond it.
+    /// Durable length of the current segment's file in bytes. Nothing is written beyond this length.
     capacity: u64,
-    /// Whether the current segment holds only its head.
+    /// True if the current segment holds only its checkpoint batch.
     is_fresh: bool,
+    /// Offset of the next batch in the current segment.
     end: u64,
-    /// The batches to write now.
+    /// Batches of the current group commit.
     group: WriteGroup,
-    /// The part of the group's bytes that has its position but is not written yet: it ends at `end`.
+    /// Range of `group`'s bytes that is staged (has a position) but not yet written. In the segment, the range ends at `end`.
     run: Range<usize>,
-    /// The writer's own batches that are not written yet; they precede `run`.
+    /// Unwritten bytes that the writer generated itself, such as checkpoints and end markers. They precede `run` in the segment.
     buffer: Vec<u8>,
-    /// The position of each batch in the current group that has operations.
+    /// Body offset and segment of each staged batch of `group` that has operations.
     placed: Vec<(u64, Arc<Segment>)>,
-    /// The number of batches in the group that have their position and are being written; 0 if none are.
+    /// Number of batches of `group` that have a position, or 0 if no write is in progress.
     staged: usize,
-    /// Whether there was no space to write positioned batches: some file systems need new space even to overwrite. They are written
-    /// before anything else.
+    /// True if writing staged batches failed on a full disk: some file systems need new space even to overwrite. The write is retried
+    /// before any other write.
     lacks_room: bool,
     next_batch: u64,
     durable_batch: u64,
     prev_checksum: u32,
-    /// The time of the last sync, unless something on disk already records it.
+    /// Time of the last sync, or `None` if an end marker already confirms that sync.
     unmarked_since: Option<Instant>,
-    /// Whether entries were compacted since the last [`free_compacted`](Self::free_compacted).
+    /// True if entries were compacted since the last [`free_compacted`](Self::free_compacted).
     has_compacted: bool,
-    /// The segment in which the current or next group begins.
+    /// Number of the segment in which the current or next write group begins.
     group_began_in: u64,
-    /// The oldest segment that new batches state as needed.
+    /// Oldest segment that new batch headers record as needed.
     oldest_claimed: u64,
-    /// Segments before this one can be removed once a batch that says so is synced.
+    /// Segments before this number can be removed after the next sync, which makes the header that records the number durable.
     removable: Option<u64>,
-    /// The previous segment, to be sealed once the current one is synced.
+    /// Seal to write to the previous segment after the next sync.
     unsealed: Option<Seal>,
     copy_guard_renewed_at: Instant,
 }
 
 impl Writer {
-    /// The batches for the next [`write`](Self::write).
+    /// Returns the write group for the next [`write`](Self::write).
     pub(crate) const fn group(&mut self) -> &mut WriteGroup {
         &mut self.group
     }
 
-    /// Writes the group with one write and one sync, unless it continues in another segment. Stops early if the disk is full; the rest
-    /// stays in the group. Returns the highest durable write, if that is news.
+    /// Writes the write group with one write and one sync, or more if the log rotates. On a full disk, the batches that do not fit stay
+    /// in the group. Returns the highest durable sequence number if it has advanced.
     pub(crate) fn write(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let first = self.group.written();
         if self.staged == 0 {
@@ -132,7 +136,7 @@ impl Writer {
         Ok(durable)
     }
 
-    /// Assigns positions to the batches of the group, as far as there is space.
+    /// Assigns positions to the batches of the write group until the disk is full.
     fn stage_group(&mut self) -> Result<(), StorageError> {
         while let Some(batch) = self.group.batches().get(self.staged).copied() {
             if !batch.is_empty() && !self.stage(self.staged, &batch)? {
@@ -164,7 +168,7 @@ impl Writer {
         }
     }
 
-    /// Assigns a position to a batch of the group. `false` if there is no space.
+    /// Assigns a position to the batch `number` of the write group. Returns `false` if the disk is full.
     fn stage(&mut self, number: usize, batch: &Encoded) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
         let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
@@ -186,7 +190,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Makes room for this many bytes: here, in the next segment if it is ready, or by extending this one. `false` if the disk is full.
+    /// Ensures space for `bytes` more bytes: in the current segment, by rotating if the spare is ready, or by extending the segment.
+    /// Returns `false` if the disk is full.
     fn make_room(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if self.fits(bytes) {
             return Ok(true);
@@ -202,7 +207,7 @@ impl Writer {
         Ok(self.fits(bytes) || self.extend(bytes)?)
     }
 
-    /// The part of this segment that entries must leave free.
+    /// Returns the bytes of a segment that entries must leave free for hard state and compactions.
     fn kept_bytes(&self) -> u64 {
         KEPT_BYTES.min(self.segment_bytes / 8)
     }
@@ -211,8 +216,8 @@ impl Writer {
         self.end + bytes + MARK_BYTES <= self.capacity
     }
 
-    /// Extends the segment durably, and records that at its former end: if recovery finds the file shorter, it was truncated. `false` if
-    /// the disk is full.
+    /// Extends the segment durably, and records the new length in an empty batch, so that recovery detects a truncated file. Returns
+    /// `false` if the disk is full.
     fn extend(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if !self.flush()? {
             return Ok(false);
@@ -227,7 +232,7 @@ impl Writer {
             let bytes = (zeros.len() as u64).min(capacity - filled);
             match file.fill_at(&zeros[..bytes as usize], filled) {
                 Err(error) if is_full(&error) => {
-                    // No data was written yet. If this fails, the file is only longer than necessary.
+                    // The extension holds no data yet. If shrinking fails, the file is only longer than necessary.
                     drop(file.set_size(self.capacity));
                     self.spare.set_lacking(true);
                     return Ok(false);
@@ -244,7 +249,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// Encodes a batch of the writer's own.
+    /// Stages a batch that the writer generates itself, such as a checkpoint or an end marker.
     fn encode(&mut self, sections: &[Section], padding: usize, is_end: bool) {
         assert!(self.run.is_empty(), "what is written is written in order");
         let before = self.buffer.len();
@@ -252,6 +257,7 @@ impl Writer {
         self.advance((self.buffer.len() - before) as u64, checksum);
     }
 
+    /// Returns the position and header fields for the next batch.
     fn position(&self, is_end: bool) -> BatchPosition {
         let needed = self.segment.header.seq - self.oldest_claimed;
         let header = BatchHeader {
@@ -266,7 +272,7 @@ impl Writer {
         BatchPosition { seed: self.segment.seed, offset: self.end, header }
     }
 
-    /// Records that a batch of this length has its position.
+    /// Advances the end of the log past a staged batch of `bytes` bytes with the header checksum `checksum`.
     fn advance(&mut self, bytes: u64, checksum: u32) {
         self.prev_checksum = checksum;
         self.end += bytes;
@@ -274,8 +280,8 @@ impl Writer {
         assert!(self.end <= self.capacity, "what is written lies within what is durably there");
     }
 
-    /// Writes all positioned batches. `false` if there is no space: then it must be retried before anything else is written. The retry is
-    /// safe, because it writes the same bytes to the same offset.
+    /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry before writing anything else. The retry
+    /// is safe, because it writes the same bytes to the same offset.
     fn flush(&mut self) -> Result<bool, StorageError> {
         let offset = self.end - (self.buffer.len() + self.run.len()) as u64;
         let ends = (self.buffer.len(), self.run.end);
@@ -306,13 +312,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes what had no space before. Returns whether all of it is written.
+    /// Retries a write that failed on a full disk. Returns whether no such write is pending any more.
     pub(crate) fn catch_up(&mut self) -> Result<bool, StorageError> {
         Ok(!self.lacks_room || self.flush()?)
     }
 
-    /// Pads the data written from `start` on with zeros, up to the end of a page that was never written. Otherwise the system would have
-    /// to read that page first, and a reused file is seldom in memory.
+    /// Pads the write that begins at `start` with zeros to the end of a page that was not written before. Otherwise the kernel would have
+    /// to read the page first, because a recycled file is seldom in the page cache.
     fn fill_page(&mut self, start: u64) {
         let filled = self.end.next_multiple_of(PAGE_BYTES).min(self.capacity);
         if start < self.end && start + PAGE_BYTES <= filled {
@@ -326,7 +332,7 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs all positioned batches. `false` if there is no space.
+    /// Writes and syncs all staged batches. Returns `false` if the disk is full.
     fn sync(&mut self) -> Result<bool, StorageError> {
         if !self.flush()? {
             return Ok(false);
@@ -345,14 +351,14 @@ impl Writer {
         Ok(true)
     }
 
-    /// Called after writes: outdates older copies of the folder, at the interval [`COPIES_PASS_FOR`].
+    /// Renews the copy guard if [`COPY_GUARD_INTERVAL`] has passed. Called after writes.
     pub(crate) fn outdate_copies(&mut self) {
         if self.copy_guard_renewed_at.elapsed() >= COPIES_PASS_FOR {
             self.renew_copy_guard();
         }
     }
 
-    /// Closes the log: marks its end durably.
+    /// Closes the log with a durable end marker.
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
         self.mark(Mark::Closed)?;
         self.sync()?;
@@ -364,18 +370,19 @@ impl Writer {
         self.folder.path()
     }
 
-    /// Whether there was no space for the next segment, or to extend this one.
+    /// Returns whether there was no disk space for the next segment or for the current segment.
     pub(crate) fn is_full(&self) -> bool {
         self.spare.is_full()
     }
 
-    /// Requests the whole next segment at once: this one is full, or there was no space for the next.
+    /// Requests the whole next segment at once, because the current segment is full or an earlier request found no space.
     pub(crate) fn request_room(&self) {
         self.spare.request(self.segment.header.seq + 1, self.segment_bytes);
     }
 
-    /// How much of the next segment must be filled by now, so that it is ready when three quarters of this one are written. All of it if
-    /// a few writes could fill this one, once the start is over: the first segment after a start is short.
+    /// Returns how many bytes of the spare should be filled by now, so that the spare is ready when the current segment is 3/4 full.
+    /// Outside the startup phase, returns the whole size if a few writes could fill the current segment, as with the short first segment
+    /// after a start.
     fn wanted_of_next(&self) -> u64 {
         let is_paced = self.capacity.min(self.segment_bytes) >= PACED_BYTES_MIN
             || self.rest_of_start().is_some_and(|rest| !rest.is_zero());

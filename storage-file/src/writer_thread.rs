@@ -1,4 +1,4 @@
-//! The writer thread: writes the queued batches, in its own thread or in that of a waiting owner.
+//! [`WriterThread`]: runs the [`Writer`] on a dedicated thread, or on a caller's thread.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -13,21 +13,22 @@ use crate::queue::{News, Queue};
 use crate::shared::{Shared, lock};
 use crate::writer::{Mark, Writer};
 
-/// The log is idle after this long without batches, and its end is marked.
+/// Time without batches after which the log counts as idle and writes an end marker.
 const IDLE: Duration = Duration::from_millis(20);
-/// The retry interval on a full disk.
+/// Retry interval on a full disk.
 const FULL: Duration = Duration::from_millis(100);
-/// On a full disk, groups are asked for a snapshot again after so long: one may not have run yet, or its snapshot has failed.
+/// Interval at which groups are asked for a snapshot again on a full disk. A group may not have been running, or its snapshot may have
+/// failed.
 const PLAN_AGAIN: Duration = Duration::from_secs(1);
 
-/// Owns the writer, and the log's thread if there is one.
+/// Owner of the [`Writer`] and, except in inline mode, of the thread that runs it.
 pub(crate) struct WriterThread {
     cell: Arc<WriterCell>,
-    /// `None` if the polling thread does all file work.
+    /// `None` in inline mode, where the polling thread does all file I/O.
     thread: Option<thread::JoinHandle<()>>,
 }
 
-/// The writer, used by one thread at a time.
+/// The writer behind a mutex, so that the writer thread and callers can both use it.
 struct WriterCell {
     folder: PathBuf,
     writer: Mutex<Writer>,
@@ -36,7 +37,7 @@ struct WriterCell {
 }
 
 impl WriterThread {
-    /// Without a thread: [`write`](Self::write) does all the work.
+    /// Creates an instance without a thread. Batches are written only by [`write`](Self::write).
     pub(crate) fn inline(writer: Writer, queue: &Arc<Queue>, shared: &Arc<Shared>) -> Self {
         let folder = writer.folder().to_owned();
         let cell =
@@ -44,7 +45,7 @@ impl WriterThread {
         Self { cell: Arc::new(cell), thread: None }
     }
 
-    /// With a thread, which writes every queued batch.
+    /// Spawns the thread that writes every queued batch.
     pub(crate) fn spawn(
         writer: Writer,
         queue: &Arc<Queue>,
@@ -65,12 +66,12 @@ impl WriterThread {
         Ok(drive)
     }
 
-    /// Whether batches are written only when [`write`](Self::write) is called.
+    /// Returns whether batches are written only when [`write`](Self::write) is called.
     pub(crate) const fn is_inline(&self) -> bool {
         self.thread.is_none()
     }
 
-    /// Writes the queued batches in this thread, after the log's thread has finished its current work.
+    /// Writes the queued batches on the calling thread, after the writer thread has finished its current work.
     pub(crate) fn write(&self) {
         self.cell.work(|cell, writer| {
             let has_work = !writer.group().is_done() || !cell.queue.is_empty();
@@ -82,13 +83,13 @@ impl WriterThread {
         });
     }
 
-    /// Like [`write`](Self::write), while there is a thread, which need not wake up for it.
+    /// Writes the queued batches on the calling thread, and wakes the writer thread only if it must schedule the end marker.
     pub(crate) fn write_beside_thread(&self) {
         self.write();
         self.cell.queue.wake_for_deadline();
     }
 
-    /// Waits before a full disk is tried again.
+    /// Sleeps for the retry interval of a full disk.
     pub(crate) fn wait_for_room() {
         thread::sleep(FULL);
     }
@@ -98,7 +99,7 @@ impl Drop for WriterThread {
     fn drop(&mut self) {
         if let Some(thread) = self.thread.take() {
             self.cell.queue.end();
-            // The thread has recorded any failure.
+            // The thread has already recorded any failure.
             drop(thread.join());
         } else {
             self.cell.work(|cell, writer| {
@@ -110,20 +111,21 @@ impl Drop for WriterThread {
 }
 
 impl WriterCell {
-    /// Does some work with the writer. `None` if that fails, or if the log has failed before: then nothing is written any more.
+    /// Runs `work` with the writer locked. Returns `None` if `work` fails or the log has failed earlier. Nothing is written after a
+    /// failure.
     fn work<T>(&self, work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>) -> Option<T> {
         let mut writer = lock(&self.writer);
         if self.shared.is_failed() {
             return None;
         }
-        // A panic leaves the writer in an unknown state, so it counts as a failure, after which the writer is not used again.
+        // A panic leaves the writer in an unknown state, so it fails the log like an I/O error.
         let done = guard(&self.folder, || work(self, &mut writer));
         done.map_err(|error| self.shared.fail(error)).ok()
     }
 
-    /// Writes the queued batches, as far as there is space, and reports them as durable.
+    /// Writes the queued batches until the disk is full, and reports them as durable.
     fn write(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        // Submitted batches and copies take turns, so that neither starves.
+        // Alternate between submitted batches and entries that are copied forward, so that neither starves.
         let mut has_copied = false;
         loop {
             let copies_first = !has_copied && writer.group().is_done() && writer.copy_forward()?;
@@ -142,8 +144,8 @@ impl WriterCell {
         Ok(())
     }
 
-    /// The log's thread: takes all queued batches, writes and syncs them, and reports them. During a sync the next batches queue up;
-    /// there is no timer in the path of a write.
+    /// Main loop of the writer thread: writes and syncs all queued batches, and reports them as durable. The next batches queue up during
+    /// the sync, so group commit needs no timer.
     fn serve(&self) -> Option<()> {
         let mut planned = Instant::now();
         loop {
@@ -172,14 +174,14 @@ impl WriterCell {
     }
 }
 
-/// How long to wait for batches before there is other work to do.
+/// Returns how long the writer thread may wait for batches before idle work is due.
 fn patience(writer: &mut Writer) -> Option<Duration> {
     let waits_for_room = writer.is_full() || !writer.group().is_done();
     let unmarked = writer.unmarked_for().map(|unmarked| IDLE.saturating_sub(unmarked));
     unmarked.or_else(|| waits_for_room.then_some(FULL)).or_else(|| writer.rest_of_start())
 }
 
-/// Work for idle times.
+/// Retries writes on a full disk, ends the startup phase, and writes the idle end marker when due.
 fn rest(writer: &mut Writer) -> Result<(), StorageError> {
     if writer.is_full() {
         writer.request_room();
@@ -192,8 +194,8 @@ fn rest(writer: &mut Writer) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// When the log's thread ends for whatever reason, the log counts as failed, so that no caller waits for ever. After a regular end there
-/// are no callers left.
+/// Guard that fails the log when the writer thread exits for any reason, so that no caller waits forever. After a regular exit no callers
+/// are left.
 struct FailsWhenDropped(Arc<Shared>);
 
 impl Drop for FailsWhenDropped {

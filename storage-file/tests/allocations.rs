@@ -1,4 +1,4 @@
-//! What the log costs in memory: nothing per entry while it is written, and next to nothing per entry that it keeps.
+//! Tests the log's memory use: no allocation per appended entry, and very little memory per retained entry.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -19,16 +19,16 @@ use harness::{entry, open_at, put};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// One test at a time, or they count each other's.
+/// Serializes the tests, because the allocation counters are global.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Batches of that many entries each, of 128 bytes, from `first` on.
+/// Returns `count` batches of `entries` entries of 128 bytes, starting at the index `first`.
 fn batches(first: u64, count: u64, entries: u64) -> Vec<Batch> {
     let firsts = (first..first + count * entries).step_by(entries as usize);
     firsts.map(|first| put((first..first + entries).map(|index| entry(index, 1, 128)))).collect()
 }
 
-/// Writes each batch by itself. Returns what was allocated meanwhile, by all threads.
+/// Writes the batches one at a time. Returns the allocations of all threads during the writes.
 fn write(log: &mut FileLog, seq: &mut u64, batches: Vec<Batch>) -> Stats {
     let region = Region::new(ALLOCATOR);
     for batch in batches {
@@ -44,12 +44,12 @@ fn appending_allocates_for_batches_never_for_entries() {
     let folder = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(folder.path(), FileLogOptions::default()).unwrap();
     let (mut seq, mut first) = (0, 1);
-    // What is kept for reuse is allocated once.
+    // Warm up, so that reusable buffers are already allocated.
     for (count, entries) in [(20, 256), (200, 1)] {
         write(&mut log, &mut seq, batches(first, count, entries));
         first += count * entries;
     }
-    // A few for each batch: for the queue, for waking up, for the index. However many entries are in it.
+    // Each batch may allocate a few times (queue, wake-up, index), regardless of its number of entries.
     for (count, entries) in [(40, 1024), (40, 256), (1000, 1)] {
         let batches = batches(first, count, entries);
         let made = write(&mut log, &mut seq, batches);
@@ -64,10 +64,10 @@ fn appending_allocates_for_batches_never_for_entries() {
     }
 }
 
-/// Opens the log, and returns the bytes that it then keeps.
+/// Opens the log, and returns the heap bytes that the open log retains.
 fn kept_by(path: &Path) -> usize {
     let region = Region::new(ALLOCATOR);
-    // Without threads: what one of them works with would count as kept.
+    // Inline mode: the working memory of a background thread would count as retained.
     let options = FileLogOptions { inline: true, ..FileLogOptions::default() };
     let _log = open_at(path, options).unwrap();
     let change = region.change();
@@ -90,7 +90,7 @@ fn ten_million_small_commands_are_kept_in_32_mib() {
         kept.push(kept_by(folder.path()));
     }
     println!("{kept:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
-    // What is the same for every log, such as buffers, is in all three. What grows is what counts.
+    // Fixed costs such as buffers are in all 3 measurements, so extrapolate from the growth.
     let per_part = (kept[2] - kept[0]) / 2;
     assert!(per_part > 0, "{kept:?}: an index that weighs nothing was not measured");
     let parts_of_ten_million = 10_000_000 / ENTRIES as usize;

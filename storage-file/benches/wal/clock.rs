@@ -1,7 +1,8 @@
-//! [`Clock`]: the time of a turn, without what it takes to have something to write.
+//! [`Clock`]: times one measurement interval, excluding the time spent on generating input.
 
 use std::time::{Duration, Instant};
 
+/// Stopwatch for one measurement interval that can be paused.
 pub(crate) struct Clock {
     begin: Instant,
     turn: Duration,
@@ -14,7 +15,7 @@ impl Clock {
         Self { begin: Instant::now(), turn, without: Duration::ZERO }
     }
 
-    /// Whether the turn lasts.
+    /// Returns whether the interval is still running.
     pub(crate) fn runs(&self) -> bool {
         self.elapsed() < self.turn
     }
@@ -23,7 +24,7 @@ impl Clock {
         self.begin.elapsed().saturating_sub(self.without)
     }
 
-    /// Does this while no time counts.
+    /// Runs `work` with the clock paused.
     pub(crate) fn without<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
         let done = work();

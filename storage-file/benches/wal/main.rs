@@ -1,7 +1,7 @@
-//! The log beside what the disk itself can do, in the same run.
+//! Benchmarks the log against raw writes and syncs on the same disk, in the same run.
 //!
-//! `cargo bench -p quorate-storage-file --bench wal`, with `-- --seconds 1` for how long each row of a round takes and
-//! `--dir` for where. Both sides take turns, and medians are reported.
+//! Run `cargo bench -p quorate-storage-file --bench wal`. `-- --seconds 1` sets the duration of each row of a round, and `--dir` the
+//! directory. The log and the raw baseline alternate, and medians are reported.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark that cannot continue panics")]
 
@@ -17,28 +17,28 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 
-/// Measures the log in files.
+/// Benchmarks the file log.
 #[derive(Parser)]
 struct Arguments {
-    /// Seconds for each row of each round.
+    /// Duration of each row of each round, in seconds.
     #[arg(long, default_value_t = 0.5)]
     seconds: f64,
-    /// Rounds.
+    /// Number of rounds.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
-    /// Entries in a batch of the one writer.
+    /// Batch sizes of the single writer, in entries.
     #[arg(long, num_args = 1.., default_values_t = [1, 16, 256])]
     batches: Vec<u64>,
-    /// Where to write; by default the folder for temporary files.
+    /// Directory to write in. Defaults to the temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// MiB of the logs that are opened again; 0 leaves that out.
+    /// Size in MiB of the logs for the reopen benchmark. 0 skips that benchmark.
     #[arg(long, default_value_t = 1024)]
     reopened: u64,
-    /// Leave out what writes.
+    /// Skip the write benchmarks.
     #[arg(long)]
     only_reopened: bool,
-    /// Given by cargo.
+    /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -69,6 +69,7 @@ fn main() {
     }
 }
 
+/// Prints the throughput of a single writer for each batch size, next to the raw baseline.
 fn one_writer(dir: &Path, arguments: &Arguments) {
     println!(
         "| one writer, 256 bytes | raw write + fdatasync per second | log, the writer waits, per second | ratio | \
@@ -81,7 +82,7 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
         let mut log = writers::One::new(&dir.join(format!("log-{batch}")), batch);
         let mut raw = raw::Raw::new(&dir.join(format!("raw-{batch}")), bytes, writers::Source::new(batch));
         for _ in 0..arguments.rounds {
-            // They take turns of a tenth each, so that a disk's bad moments hit all.
+            // Alternate in 10 short intervals, so that latency spikes of the disk affect all variants.
             let time = arguments.seconds / 10.0;
             let mut counts = [0.0; 4];
             for _ in 0..10 {
@@ -102,6 +103,7 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
     }
 }
 
+/// Prints the appends per sync that group commit achieves with concurrent writers.
 fn many_writers(dir: &Path, arguments: &Arguments) {
     println!(
         "\n| writers at once, 256 bytes | appends per second | syncs per second | appends per sync |\n|---|---|---|---|"
@@ -119,7 +121,6 @@ fn many_writers(dir: &Path, arguments: &Arguments) {
     }
 }
 
-/// The middle one.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]

@@ -1,4 +1,4 @@
-//! What the disk can do: one write and one sync after the other, on a file of zeros.
+//! Baseline: sequential writes, each followed by a sync, to a zero-filled file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,17 +9,17 @@ use crate::writers::Source;
 
 const FILE_BYTES: u64 = 384 << 20;
 
-/// A file of zeros, written from front to back and again.
+/// A zero-filled file that is written sequentially and wraps around.
 pub(crate) struct Raw {
     file: File,
     payload: Vec<u8>,
     offset: u64,
-    /// What a log is given is made before each write here as well, so that the disk rests as long.
+    /// Generates a batch before each write, as for the log, so that the disk is idle for the same time.
     source: Source,
 }
 
 impl Raw {
-    /// A file into which that many bytes go at once.
+    /// Creates the file for writes of `bytes` bytes each.
     pub(crate) fn new(path: &Path, bytes: usize, source: Source) -> Self {
         let file = File::options().create_new(true).read(true).write(true).open(path).unwrap();
         let zeros = vec![0; 1 << 20];
@@ -28,7 +28,7 @@ impl Raw {
         Self { file, payload: vec![7; bytes], offset: 0, source }
     }
 
-    /// Reads what is written next, so that the system has it in memory: else it would read each page that is begun.
+    /// Loads the next 64 MiB into the page cache. Otherwise the kernel would read each page before a partial write to it.
     fn fetch(&self) {
         let mut page = vec![0; 1 << 20];
         (self.offset >> 20..FILE_BYTES >> 20)
@@ -36,7 +36,7 @@ impl Raw {
             .for_each(|at| self.file.read_exact_at(&mut page, at << 20).unwrap());
     }
 
-    /// Writes and syncs, one after the other.
+    /// Writes and syncs for `seconds`, and returns the number of syncs per second.
     pub(crate) fn per_second(&mut self, seconds: f64) -> f64 {
         self.fetch();
         let (mut clock, mut count) = (Clock::start(seconds), 0);

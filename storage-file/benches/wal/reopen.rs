@@ -1,4 +1,4 @@
-//! Opening a long log again, beside a plain read of its files; and what it keeps in memory then.
+//! Benchmarks reopening a long log against a plain read of its files, and measures the memory that the open log retains.
 
 use std::fs::File;
 use std::io::Read;
@@ -19,7 +19,7 @@ static ALLOCATOR: &stats_alloc::StatsAlloc<std::alloc::System> = &stats_alloc::I
 
 const BATCH: u64 = 1000;
 
-/// Writes a log of about so many bytes, of entries with that payload, and opens it again and again.
+/// Writes a log of about `bytes` bytes, with `payload` bytes per entry, and reopens it `rounds` times with a warm and a cold cache.
 pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
     let batches = bytes / batch_bytes(BATCH, payload) as u64;
     let entries = batches * BATCH;
@@ -44,7 +44,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
             let change = region.change();
             kept = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
             assert!(recovered.outline.last() >= Index(entries));
-            // The first is for warming up.
+            // Round 0 is a warm-up.
             if round > 0 {
                 reads.push(read);
                 opens.push(open);
@@ -83,14 +83,14 @@ fn segments(path: &Path) -> Vec<PathBuf> {
     items.filter(|path| path.extension().is_some_and(|extension| extension == "wal")).collect()
 }
 
-/// Has the system forget what it has cached of a file; `dd` can ask it to.
+/// Evicts `file` from the page cache with `dd`. Returns whether that succeeded.
 fn forget(file: &Path) -> bool {
     let mut dd = Command::new("dd");
     dd.arg(format!("of={}", file.display())).args(["oflag=nocache", "conv=notrunc,fdatasync", "count=0"]);
     dd.args(["if=/dev/null", "status=none"]).status().is_ok_and(|status| status.success())
 }
 
-/// Reads all segments through, as plainly as can be.
+/// Reads all segments sequentially, and returns the number of bytes read.
 fn read_all(path: &Path) -> u64 {
     let mut buffer = vec![0; 1 << 20];
     let mut bytes = 0;

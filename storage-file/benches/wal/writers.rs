@@ -1,4 +1,4 @@
-//! One writer, which waits for each batch or keeps a further one under way, and many that share syncs.
+//! Write workloads: a single writer with or without pipelining, and many writers that share syncs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use quorate_storage_file::{FileLog, FileLogOptions};
 use crate::clock::Clock;
 use crate::harness::{self, open_in};
 
-/// A body of one command of that many bytes.
+/// Returns an entry body with one command of `bytes` bytes.
 pub(crate) fn body(bytes: usize) -> Bytes {
     let mut body = BytesMut::with_capacity(bytes + 4);
     Commands::push(&mut body, &vec![7; bytes]).unwrap();
@@ -31,7 +31,7 @@ pub(crate) fn entry(index: u64, body: &Bytes) -> Entry {
     entry
 }
 
-/// The bytes that a batch of so many entries takes in the log: one is written in memory, and looked for.
+/// Returns the encoded size in bytes of a batch of `entries` entries, measured by writing such a batch to a simulated disk.
 pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     let disk = SimulatedDisk::new(1);
     let options = FileLogOptions { inline: true, ..FileLogOptions::default() };
@@ -41,12 +41,12 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     log.submit(WriteSeq(1), batch).unwrap();
     harness::durable(&mut log).unwrap();
     let segment = disk.bytes(Path::new("log/0000000000000002.wal")).unwrap();
-    // The first segment is that of the creation, and nothing else is in this one: see docs/log-format.md.
+    // Segment 1 has only a header, so the batch is the first batch of segment 2. See docs/log-format.md.
     assert_eq!(segment[4096..4100], *b"QBAT");
     48 + u32::from_le_bytes(segment[4104..4108].try_into().unwrap()) as usize
 }
 
-/// A log whose first large segment is ready, and its last entry.
+/// Opens a log and writes until its first full-size segment is ready. Returns the log and its last index.
 fn warm(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     let folder = plan.over(Arc::new(RealFolder::open(path).unwrap()));
     let (mut log, _) = open_in(folder, FileLogOptions::default()).unwrap();
@@ -62,18 +62,17 @@ fn warm(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     (log, last)
 }
 
-/// One writer. Behind it the log is compacted, as it is in any service that runs for a while: so segments are used again,
-/// and none has to be filled with zeros.
+/// A single writer. The log is compacted continuously, as in a long-running service, so segments are recycled instead of zero-filled.
 pub(crate) struct One {
     log: FileLog,
     plan: FaultPlan,
-    /// The batch submitted last.
+    /// Sequence number of the last submitted batch.
     seq: u64,
     source: Source,
 }
 
-/// Where batches come from. In a service, what comes to the log was proposed or received a moment ago: so each batch is made
-/// just before it is written, and no time counts meanwhile.
+/// Generator of batches. In a service, entries reach the log right after they were proposed or received. Each batch is therefore
+/// generated just before it is written, with the clock paused.
 pub(crate) struct Source {
     bodies: Vec<Bytes>,
     last: u64,
@@ -81,15 +80,15 @@ pub(crate) struct Source {
     compacted: u64,
 }
 
-/// Entries that are kept: three segments, about.
+/// Number of entries that compaction retains: about 3 segments.
 const KEPT: u64 = 500_000;
-/// Compacted at a time: half a segment, about.
+/// Number of entries per compaction: about half a segment.
 const COMPACTED: u64 = 90_000;
-/// Entries of the largest batch.
+/// Number of entries in the largest batch.
 const ENTRIES_MAX: u64 = 256;
 
 impl One {
-    /// A writer of batches of so many entries.
+    /// Creates a writer for batches of `entries` entries, and writes until segments are being recycled.
     pub(crate) fn new(path: &Path, entries: u64) -> Self {
         let plan = FaultPlan::default();
         let (log, last) = warm(path, &plan);
@@ -104,9 +103,9 @@ impl One {
         writer
     }
 
-    /// Batches per second, so many under way at a time: with 0 the writer writes and waits for each, with 1 it waits for the
-    /// log's thread, with 2 it hands in the next one as soon as one is being synced. Each has a sync of its own: batches that
-    /// shared one all the same count once.
+    /// Returns the batches per second with `in_flight` batches in flight. With 0 the caller writes and syncs each batch itself. With 1
+    /// the caller waits for the writer thread. With 2 the caller submits the next batch as soon as a sync has started. Batches that share
+    /// a sync count once.
     pub(crate) fn per_second(&mut self, seconds: f64, under_way: u64) -> f64 {
         let (first, syncs_before) = (self.seq, self.plan.count(Operation::Sync));
         let mut durable = first;
@@ -124,7 +123,7 @@ impl One {
                 while self.seq > durable && begun(self) < self.seq - first {
                     std::thread::yield_now();
                 }
-                // While one is under way the writer has the time.
+                // While a batch is in flight, generating the next batch overlaps with the sync, so the clock keeps running.
                 let is_idle = self.seq == durable;
                 let batch = if is_idle { clock.without(|| self.source.batch()) } else { self.source.batch() };
                 self.submit(batch);
@@ -147,7 +146,7 @@ impl One {
 }
 
 impl Source {
-    /// Batches of so many entries.
+    /// Creates a generator of batches with `entries` entries.
     pub(crate) fn new(entries: u64) -> Self {
         let bodies = (0..ENTRIES_MAX).map(|_| body(256)).collect();
         Self { bodies, last: 0, entries, compacted: 0 }
@@ -165,7 +164,7 @@ impl Source {
     }
 }
 
-/// Appends and syncs per second of so many writers, each of which waits for its own entry.
+/// Returns the appends and syncs per second of `writers` writers, each of which waits for its own entry.
 pub(crate) fn many(path: &Path, writers: u64, seconds: f64) -> (f64, f64) {
     let plan = FaultPlan::default();
     let (mut log, first) = warm(path, &plan);
@@ -184,7 +183,7 @@ pub(crate) fn many(path: &Path, writers: u64, seconds: f64) -> (f64, f64) {
     let syncs = plan.count(Operation::Sync) - before;
     drop(log);
     std::fs::remove_dir_all(path).unwrap();
-    // Both are small enough to be counted in 32 bits.
+    // Both counts fit into 32 bits.
     let per_second = |count: u64| f64::from(u32::try_from(count).unwrap()) / elapsed;
     (per_second(durable - first), per_second(syncs))
 }

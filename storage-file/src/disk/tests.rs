@@ -1,10 +1,10 @@
-//! [`RealFolder`] on the file systems of this machine.
+//! Tests of [`RealFolder`] on real file systems.
 
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-/// For example a disk mounted below a root image: nothing in the image can be made durable, nor needs to be.
+/// Example: a disk mounted below a read-only root image. The image cannot be synced, and does not need to be.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_parent_whose_file_system_does_not_support_sync_is_accepted() {
@@ -14,7 +14,7 @@ fn a_parent_whose_file_system_does_not_support_sync_is_accepted() {
     assert!(!is_unknown(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())), "a disk that fails is not");
 }
 
-/// Root may read everything, so only other users see a difference.
+/// Root can read every directory, so this test is only meaningful for other users.
 #[test]
 fn a_parent_that_is_writable_but_not_readable_is_accepted() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The size of the index.
+//! Tests the size of the in-memory entry index.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use super::{Extents, Span};
 use crate::segment::{Segment, SegmentHeader};
 use crate::simulated::SimulatedDisk;
 
-/// A segment in memory, to build an index of.
+/// Returns an empty in-memory segment with the number `seq`.
 pub(crate) fn segment(seq: u64) -> Arc<Segment> {
     let header = SegmentHeader { seq, salt: seq, ..SegmentHeader::default() };
     let file = SimulatedDisk::new(1).folder("/log").create("segment").unwrap();
     Arc::new(Segment::new(header, 0, "segment".into(), file))
 }
 
-/// Writes entries of this size, with a batch header before each `batch` of them.
+/// Indexes `entries` entries of `bytes` bytes each, `batch` entries per batch. Returns the number of extents and the log size in bytes.
 fn points(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
     let (mut extents, mut offset) = (Extents::default(), 4096);
     let segment = segment(1);

@@ -1,4 +1,4 @@
-//! [`GroupLog`]: one group's part of the shared log.
+//! [`GroupLog`]: the [`LogStorage`] of one group in a shared log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use crate::log::refusal;
 use crate::operation::LogId;
 use crate::reader::FileReader;
 
-/// The log of one group in [`SharedFileLog`](crate::SharedFileLog).
+/// The log of one group in a [`SharedFileLog`](crate::SharedFileLog).
 pub struct GroupLog {
     shared: Arc<SharedLog>,
     id: LogId,
     progress: Arc<Progress>,
+    /// Last batch that `poll_durable` returned.
     reported: Option<WriteSeq>,
-    /// A batch was refused, so no later one may be written.
+    /// True after a batch was rejected. No later batch of this group may be written.
     is_poisoned: bool,
 }
 
@@ -43,7 +44,8 @@ impl LogStorage for GroupLog {
         Ok(Recovered {
             store: self.id.store(self.shared.store),
             outline: outline.unwrap_or_default(),
-            // Which groups the damaged store had is unknown. If all counted as lost for ever, hosts like this could never found a new one.
+            // The groups of the damaged store are unknown. If every group counted as lost forever, such hosts could never bootstrap a new
+            // group.
             is_substitute: self.shared.is_substitute && (self.id == LogId::FIRST || self.shared.is_new),
             notes: Vec::new(),
         })
@@ -55,7 +57,7 @@ impl LogStorage for GroupLog {
             self.is_poisoned = true;
             return Err(StorageError::Unsupported { what });
         }
-        // An empty batch takes no write and no sync.
+        // An empty batch needs no write and no sync.
         let selection = self.id.selection().filter(|_| !batch.is_empty());
         self.shared.submit(selection, &batch, Waiter::Group(self.progress.clone(), seq));
         Ok(())

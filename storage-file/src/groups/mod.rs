@@ -1,7 +1,7 @@
-//! [`SharedFileLog`]: the logs of many groups in one folder, with one writer and one sync for all that queued.
+//! [`SharedFileLog`]: the logs of many groups in one directory, with one writer and one sync for all queued batches.
 //!
-//! Every batch gets a *ticket*, its number in the order of the shared log. The writer reports tickets as durable, to one task. That task
-//! tells the groups, so a sync costs one wake-up between threads however many groups it serves.
+//! Every batch gets a sequence number in the shared log. The writer reports the durable sequence number to one task, and that task
+//! notifies the groups. A sync therefore costs one cross-thread wake-up, regardless of the number of groups.
 
 mod group_log;
 mod snapshots;
@@ -28,42 +28,42 @@ use crate::identity;
 use crate::log::{FileLog, NOT_ATTACHED};
 use crate::operation::{LogId, LogOp};
 
-/// The durable logs of all groups of a host, in one folder.
+/// The durable logs of all groups of a host, in one directory.
 ///
-/// The folder of a [`FileLog`] opens as that of a host with group 0. As long as no other group was started in it, it stays one that a
-/// `FileLog` opens, too.
+/// The directory of a [`FileLog`] opens as a shared log with only group 0. A `FileLog` can still open the directory until another group
+/// is started in it.
 ///
-/// The groups share their trouble: a failed sync, damage or a full disk concerns all of them. With two disks, run two hosts.
+/// A failed sync, damage or a full disk affects all groups. To use two disks, run two hosts.
 pub struct SharedFileLog {
     shared: Arc<SharedLog>,
-    /// The number of each group's log, and its progress while it is open or being written.
+    /// Log number of each group, and the group's progress while its log is open or has batches in flight.
     logs: BTreeMap<GroupId, (u64, Weak<Progress>)>,
-    /// How many logs were removed, or are being removed.
+    /// Removal counter, including removals in progress. A new log gets the current value as its number.
     removals: u64,
     is_attached: bool,
 }
 
 impl SharedFileLog {
-    /// Opens the logs in the folder `path`, which is created if missing, and locks it.
+    /// Opens and locks the logs in the directory `path`, with the default configuration. Creates the directory if it is missing.
     ///
     /// # Errors
-    /// As [`FileLog::open`].
+    /// See [`FileLog::open`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_with_config(path, FileLogConfig::default())
     }
 
-    /// Like [`open`](Self::open), with options.
+    /// Opens and locks the logs in the directory `path`, with `config`. Creates the directory if it is missing.
     ///
     /// # Errors
-    /// As [`FileLog::open_with_config`].
+    /// See [`FileLog::open_with_config`].
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
         FileLog::open_with_config(path, config).map(Self::around)
     }
 
-    /// Like [`open_with_config`](Self::open_with_config), on any file layer.
+    /// Opens and locks the logs in any [`Folder`] implementation, with `config`.
     ///
     /// # Errors
-    /// As [`FileLog::open_with_config`].
+    /// See [`FileLog::open_with_config`].
     pub fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
         FileLog::open_in_with_config(folder, config).map(Self::around)
     }
@@ -72,7 +72,7 @@ impl SharedFileLog {
         Self { shared: Arc::new(SharedLog::new(log)), logs: BTreeMap::new(), removals: 0, is_attached: false }
     }
 
-    /// Refuses unless the log of this group may be opened or removed.
+    /// Fails unless the storage is attached and healthy, and the log of `group` is closed.
     fn check_closed(&self, group: GroupId) -> Result<(), StorageError> {
         if !self.is_attached {
             return Err(NOT_ATTACHED);
@@ -97,6 +97,7 @@ impl SharedFileLog {
             .for_each(|progress| progress.wake());
     }
 
+    /// Queues the removal of a group's log. `done` is notified once the removal is durable.
     fn begin_removal(&mut self, group: GroupId, done: oneshot::Sender<()>) -> Result<(), StorageError> {
         self.check_closed(group)?;
         if group == GroupId::ZERO {
@@ -106,7 +107,7 @@ impl SharedFileLog {
         }
         let removed = self.logs.remove(&group).map(|(number, _)| LogId { group, number });
         self.removals += u64::from(removed.is_some());
-        // Without a log it still waits for an earlier removal.
+        // If the group has no log, the caller still waits for an earlier removal to become durable.
         let log_op = removed.map(|_| LogOp::Remove { group, removals: self.removals });
         self.shared.submit(log_op, &Batch::new(), Waiter::Removal(removed, done));
         Ok(())
@@ -154,11 +155,12 @@ impl GroupStorage for SharedFileLog {
     fn log(&mut self, group: GroupId) -> Result<GroupLog, StorageError> {
         self.check_closed(group)?;
         if let Some(progress) = self.progress(group) {
-            // The log is described by what was written, so the last batches of its earlier owner must be.
+            // The log summary only reflects written batches, so first write the batches that the previous owner left queued.
             self.shared.write_now(&progress)?;
         }
         let known = self.logs.get(&group).map(|(number, _)| *number);
-        // The id follows from this number, so a crash before anything of the log is written changes it only if a log is removed meanwhile.
+        // The store ID derives from this number. After a crash before the log's first write, the ID changes only if a log was removed in
+        // between.
         let number = if group == GroupId::ZERO { 0 } else { known.unwrap_or(self.removals) };
         let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
         if known.is_none() {

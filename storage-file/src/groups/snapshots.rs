@@ -1,6 +1,6 @@
-//! [`GroupSnapshots`]: the snapshots of a group other than 0, in `snapshots/<group>-<store id>/`.
+//! [`GroupSnapshots`]: the snapshots of a group other than 0, in `snapshots/<group>-<store ID>/`.
 //!
-//! The folder is created with the first snapshot: creating one takes a sync, and many groups never need it.
+//! The directory is created with the first snapshot, because creating it costs a sync and many groups never take a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,19 +19,20 @@ use crate::operation::LogId;
 use crate::shared::lock;
 use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
 
+/// The [`SnapshotStorage`] of a group other than 0.
 pub(super) struct GroupSnapshots {
     id: LogId,
     store: StoreId,
     folders: Arc<SnapshotFolders>,
-    /// Made with the first snapshot that is written.
+    /// Created when the first snapshot is written.
     files: OnceLock<Box<FileSnapshots>>,
 }
 
-/// What the snapshots of all groups share. It holds nothing of the log, so that it does not keep the folder locked.
+/// Snapshot state shared by all groups. Holds no reference to the log, so that a snapshot handle does not keep the directory locked.
 pub(super) struct SnapshotFolders {
-    /// Those of group 0.
+    /// Snapshots of group 0.
     first: FileSnapshots,
-    /// The logs that have a folder.
+    /// Logs that have a snapshot directory.
     logs: Mutex<BTreeSet<LogId>>,
 }
 
@@ -40,6 +41,7 @@ impl SnapshotFolders {
         Self { first, logs: Mutex::default() }
     }
 
+    /// Returns the snapshot storage for the directory of the log `id`.
     fn of(&self, id: LogId, store: StoreId) -> FileSnapshots {
         let FileSnapshots { home, io_thread, recycled, begun } = &self.first;
         let home = SnapshotFolder::new(home.root.clone(), Some(folder_name(id, store)));
@@ -76,20 +78,20 @@ impl SnapshotStorage for GroupSnapshots {
     }
 }
 
-/// The name of the folder of a log's snapshots, in the storage with this id.
+/// Returns the name of the snapshot directory of the log `id`. `store` is the store ID of the data directory.
 pub(crate) fn folder_name(id: LogId, store: StoreId) -> String {
     format!("{}-{}", id.group, id.store(store))
 }
 
-/// The log that a folder of this name belongs to, if it is one of this storage.
+/// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not belong to `store`.
 fn owner(name: &str, store: StoreId) -> Option<LogId> {
     let (_, of_log) = name.split_once('-')?;
     let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
     (id != LogId::FIRST && folder_name(id, store) == name).then_some(id)
 }
 
-/// Finds the folders of snapshots, and removes those that a crash has left of removed logs. Returns the logs that have only a folder: a
-/// snapshot may be finished before the batch that creates its log is durable.
+/// Lists the snapshot directories, and deletes those that a crash left behind for removed logs. Returns the logs that have a directory
+/// but no batch: a snapshot may finish before the batch that creates its log is durable.
 pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let root = &*shared.log.resources.folder;
     let names = root.folder(FOLDER).and_then(|folder| folder.folders());
@@ -98,7 +100,7 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let logs = shared.log.resources.shared.logs();
     let unwritten =
         found.iter().filter(|id| logs.of_group(id.group).is_none() && id.number >= logs.removals());
-    // Of each group the newest.
+    // Keep the newest log of each group.
     let unwritten: BTreeMap<GroupId, LogId> = unwritten.map(|id| (id.group, *id)).collect();
     let (kept, removed): (BTreeSet<_>, _) =
         found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
@@ -111,7 +113,7 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     Ok(unwritten.into_values().collect())
 }
 
-/// Removes the unfinished snapshots of a log.
+/// Removes the unfinished snapshots of the log `id`.
 pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), StorageError> {
     if !lock(&shared.snapshot_folders.logs).contains(&id) {
         return Ok(());
@@ -119,7 +121,7 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
     snapshots::remove_leftovers_in(&*shared.snapshot_folders.of(id, shared.store).home.open()?)
 }
 
-/// Removes the snapshots of a removed log in the background, and tells `done`.
+/// Deletes the snapshots of a removed log in the background, then notifies `done`.
 pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
     let name = id
         .filter(|id| lock(&shared.snapshot_folders.logs).remove(id))
@@ -129,7 +131,7 @@ pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sende
         if let Some(Err(error)) = name.map(|name| remove_folder(&*root, &name)) {
             tracing::warn!(%error, "cannot remove the snapshots of a removed group; the next start tries again");
         }
-        // The caller may be gone.
+        // The receiver may have been dropped.
         let _ = done.send(());
     });
 }
@@ -138,7 +140,7 @@ fn remove_folder(root: &dyn Folder, name: &str) -> io::Result<()> {
     let parent = root.folder(FOLDER)?;
     let folder = parent.folder(name)?;
     folder.list()?.iter().try_for_each(|file| folder.remove(file))?;
-    // If a crash has undone a removal, a later log may get the name of this folder.
+    // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory name.
     folder.sync()?;
     parent.remove_folder(name)
 }

@@ -1,4 +1,4 @@
-//! [`SharedLog`]: the log in files that all groups write to, and who waits for each batch in it.
+//! [`SharedLog`]: the [`FileLog`] that all groups write to, and the waiter of each batch in flight.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -15,12 +15,13 @@ use crate::log::{FileLog, NOT_ATTACHED};
 use crate::operation::{LogId, LogOp};
 use crate::shared::lock;
 
+/// State shared by a [`SharedFileLog`](crate::SharedFileLog) and its [`GroupLog`](crate::GroupLog)s.
 pub(super) struct SharedLog {
     pub(super) log: FileLog,
     pub(super) store: StoreId,
-    /// Whether the store has replaced a damaged one.
+    /// True if the store replaced a damaged store.
     pub(super) is_substitute: bool,
-    /// Whether this process has created the store.
+    /// True if this process created the store.
     pub(super) is_new: bool,
     pub(super) snapshot_folders: Arc<SnapshotFolders>,
     tickets: Mutex<Tickets>,
@@ -28,30 +29,31 @@ pub(super) struct SharedLog {
     failure: OnceLock<StorageError>,
 }
 
+/// Batches that are submitted but not yet reported durable.
 #[derive(Default)]
 struct Tickets {
-    /// The last one given out.
+    /// Sequence number of the last submitted batch.
     last: WriteSeq,
-    /// One for each of the last tickets.
+    /// One waiter per batch in flight, oldest first. The last waiter belongs to `last`.
     waiters: VecDeque<Waiter>,
-    /// Whether the writer has yet to be told of a batch.
+    /// True if a batch was queued since the writer thread was last woken.
     has_news: bool,
-    /// The task that tells it.
+    /// Waker of the task that calls `poll_work`, which wakes the writer thread.
     waker: Option<Waker>,
 }
 
-/// Who waits for a batch.
+/// Party to notify when a batch is durable.
 pub(super) enum Waiter {
     None,
-    /// A group, which knows the batch by this number.
+    /// A group, with the group's own sequence number for the batch.
     Group(Arc<Progress>, WriteSeq),
-    /// The caller who removes this log, if there was one.
+    /// The caller of `remove`, with the removed log if the group had a log.
     Removal(Option<LogId>, oneshot::Sender<()>),
 }
 
-/// How far one group's batches are durable.
+/// Durability progress of one group's batches.
 pub(super) struct Progress {
-    /// One more than the number of the last durable batch; 0 before the first.
+    /// Sequence number of the last durable batch plus 1, or 0 if no batch is durable yet.
     durable: AtomicU64,
     is_open: AtomicBool,
     pub(super) waker: AtomicWaker,
@@ -79,6 +81,7 @@ impl Progress {
     }
 }
 
+/// All values of [`DiskSpace`], indexed by discriminant.
 const ROOMS: [DiskSpace; 3] = [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent];
 
 impl SharedLog {
@@ -95,7 +98,7 @@ impl SharedLog {
         }
     }
 
-    /// Queues a batch. The writer is not woken yet: the batches of other groups may follow in the same turn of the runtime.
+    /// Queues a batch without waking the writer thread, because other groups may submit batches in the same scheduler tick.
     pub(super) fn submit(&self, log_op: Option<LogOp>, batch: &Batch, waiter: Waiter) {
         let mut tickets = lock(&self.tickets);
         tickets.last.0 += 1;
@@ -109,7 +112,7 @@ impl SharedLog {
         }
     }
 
-    /// Has the queued batches written. The next one wakes `task`.
+    /// Starts writing the queued batches, and registers `task` to be woken by the next `submit`.
     pub(super) fn begin_writing(&self, task: &Waker) {
         let mut tickets = lock(&self.tickets);
         tickets.waker.get_or_insert_with(|| task.clone()).clone_from(task);
@@ -122,7 +125,7 @@ impl SharedLog {
         }
     }
 
-    /// Writes the queued batches in this thread, unless those of this group are written.
+    /// Writes the queued batches on the calling thread, unless all batches of the group with `progress` are written already.
     pub(super) fn write_now(&self, progress: &Arc<Progress>) -> Result<(), StorageError> {
         let tickets = lock(&self.tickets);
         let is_its = |waiter: &Waiter| matches!(waiter, Waiter::Group(its, _) if Arc::ptr_eq(its, progress));
@@ -139,7 +142,7 @@ impl SharedLog {
         Err(StorageError::Full { path: self.log.resources.folder.path().to_owned() })
     }
 
-    /// Tells the waiters of all tickets up to this one.
+    /// Notifies the waiters of all batches up to `durable`.
     pub(super) fn report(&self, durable: WriteSeq) {
         let mut tickets = lock(&self.tickets);
         let mut later = (tickets.last.0 - durable.0) as usize;
@@ -149,7 +152,7 @@ impl SharedLog {
         let count = tickets.waiters.len().saturating_sub(later);
         let served: Vec<Waiter> = tickets.waiters.drain(..count).collect();
         drop(tickets);
-        // First all stores: unlike wake-ups, they do not wait for each other's cache misses.
+        // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache misses.
         for waiter in &served {
             if let Waiter::Group(progress, seq) = waiter {
                 progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
@@ -166,13 +169,13 @@ impl SharedLog {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// From now on every call fails.
+    /// Records a failure, which every later call returns.
     pub(super) fn fail(&self, error: StorageError) {
         self.failure.get_or_init(|| error);
         lock(&self.tickets).waiters.clear();
     }
 
-    /// The failure, if there was one. Every group gets its words.
+    /// Returns the recorded failure, if any. Every group gets the original error.
     pub(super) fn check(&self) -> Result<(), StorageError> {
         self.failure.get().map_or(Ok(()), |failure| Err(failure.clone()))
     }
@@ -181,7 +184,7 @@ impl SharedLog {
         ROOMS[usize::from(self.room.load(Ordering::Relaxed))]
     }
 
-    /// Returns whether that is a change.
+    /// Stores the disk space level. Returns whether the level changed.
     pub(super) fn set_room(&self, room: DiskSpace) -> bool {
         self.room.swap(room as u8, Ordering::Relaxed) != room as u8
     }

@@ -1,4 +1,4 @@
-//! Entries that share an operation can be read back, and entries that differ too much get their own.
+//! Tests the encoding of operations, above all of runs of entries that share one operation.
 
 use bytes::Bytes;
 use consensus_api::record::{self, run};
@@ -11,7 +11,7 @@ use crate::operation::{self, Placed, Seed};
 
 const SEED: Seed = Seed(7);
 
-/// An entry that resembles its neighbours as much as possible.
+/// Returns an entry that can share an operation with its neighbours.
 fn entry(index: u64, bytes: usize) -> Entry {
     let proposal =
         ProposalId { node: NodeId(3), incarnation: Incarnation(9), sequence: index.wrapping_mul(2) };
@@ -22,7 +22,7 @@ fn entry(index: u64, bytes: usize) -> Entry {
     entry
 }
 
-/// Encodes these entries, checks that they can be read back, and returns the number of operations.
+/// Encodes `entries`, asserts that they decode unchanged, and returns the number of operations.
 fn operations(entries: &[Entry]) -> usize {
     let ops: Vec<Op> = entries.iter().cloned().map(Op::Put).collect();
     let (mut bytes, mut count, mut rest) = (Vec::new(), 0, &ops[..]);
@@ -91,7 +91,7 @@ fn entries_have_the_same_bytes_as_between_nodes() {
     assert_eq!(&kept[operation::HEADER_BYTES..][..sent.len()], sent);
 }
 
-/// A sector that was not written still holds old data, perhaps an entry whose own checksum is right.
+/// A sector that was not written still holds old data, possibly an entry with a valid checksum of its own.
 #[test]
 fn an_old_entry_does_not_pass_for_the_one_written_there() {
     for bytes in [20, 300] {
@@ -122,8 +122,8 @@ fn a_membership_gets_its_own_operation() {
     assert_eq!(operations(&[membership(1), membership(2)]), 2);
 }
 
-/// The search for the remains of a damaged batch tries every possible offset, also in bytes that a client has chosen. So it must not hash
-/// as many bytes as these claim.
+/// The search in a damaged batch tries every offset, also in bytes that a client has chosen. The search must not hash as many bytes as a
+/// forged header claims.
 #[test]
 fn only_headers_are_read_to_find_the_damaged_entries() {
     let mut bytes = Vec::new();
@@ -133,7 +133,7 @@ fn only_headers_are_read_to_find_the_damaged_entries() {
     let ops = [entry(1, 20), entry(2, 20)].map(Op::Put);
     let mut bytes = Vec::new();
     operation::encode(&ops[0], &ops[1..], SEED, &mut bytes);
-    // Their bodies may be damaged.
+    // The entries are identified even if their bodies are damaged.
     bytes[16 + 72 + 3] ^= 1;
     assert!(operation::decode(&bytes, SEED).unwrap_err().starts_with("entries 1 to 2 have checksum "));
     assert_eq!(operation::decode_indices(&bytes, SEED), Some((Index(1), Index(2), bytes.len())));

@@ -1,4 +1,4 @@
-//! A batch in parts has the same effect as its operations one by one, on the log summary and for readers.
+//! Tests that applying a batch as merged parts gives the same log summary and reads as applying its operations one by one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use crate::reader;
 use crate::segment::Segment;
 use crate::simulated::SimulatedDisk;
 
-/// A random entry.
+/// Returns a random command or membership entry.
 fn entry(index: u64, prng: &mut Prng, generation: Generation) -> Entry {
     let (kind, body) = if prng.below(9) == 0 {
         (EntryKind::Membership, Membership::of_voters([NodeId(1), NodeId(2 + index)]).unwrap().encode())
     } else {
-        // Some are longer than the largest extent.
+        // Some entries are larger than an extent.
         let bytes = if prng.below(12) == 0 { 7_000 + prng.below(13_000) } else { prng.below(300) };
         let mut body = BytesMut::new();
         Commands::push(&mut body, &vec![7; bytes as usize]).unwrap();
@@ -34,8 +34,8 @@ fn entry(index: u64, prng: &mut Prng, generation: Generation) -> Entry {
     entry
 }
 
-/// A batch that no engine would write: entries with rising, falling, repeated and skipped indices, or below the compacted ones, mixed
-/// with other operations.
+/// Returns a batch that no engine would write: entries with rising, falling, repeated, skipped or compacted indices, mixed with other
+/// operations.
 fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
     let mut ops = Vec::new();
     for _ in 0..prng.below(6) {
@@ -57,7 +57,7 @@ fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
     ops
 }
 
-/// A segment that batches are written to, with random gaps between them.
+/// Test writer that appends batches to an in-memory segment.
 struct Written {
     segment: Arc<Segment>,
     end: u64,
@@ -69,7 +69,7 @@ impl Written {
         Self { segment: segment(seq), end: 4096, seq: 0 }
     }
 
-    /// Returns the offset of the body.
+    /// Appends a batch with `padding` zeros. Returns the offset of the batch body.
     fn write(&mut self, ops: &[Op], padding: usize) -> u64 {
         self.seq += 1;
         let header = BatchHeader { seq: self.seq, ..BatchHeader::default() };
@@ -84,7 +84,7 @@ impl Written {
     }
 }
 
-/// Writes each operation in a batch of its own.
+/// Writes and indexes each operation as a separate batch.
 fn put_one_by_one(ops: &[Op], written: &mut Written, extents: &mut Extents) {
     for op in ops {
         let offset = written.write(std::slice::from_ref(op), 0);
@@ -155,7 +155,7 @@ fn in_parts_or_one_by_one_the_log_is_the_same() {
     }
 }
 
-/// Most logs start at the first index; some end at the highest possible one.
+/// Returns the initial last index: 0 for most seeds, and close to `u64::MAX` for the others.
 fn start(seed: u64) -> u64 {
     if seed.is_multiple_of(5) { u64::MAX - 20_000 } else { 0 }
 }

@@ -1,4 +1,4 @@
-//! The content of a file, its durable part, and what a crash leaves of the difference.
+//! Content of a simulated file: current bytes, durable bytes, and the effect of a crash.
 
 use std::collections::BTreeMap;
 
@@ -6,24 +6,25 @@ use consensus_api::Prng;
 
 const SECTOR_BYTES: usize = 512;
 
+/// Content of a simulated file. Reads see `now`, and `durable` survives any crash.
 #[derive(Clone, Default)]
 pub(super) struct Contents {
     pub(super) now: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    /// The versions of each sector written since the last sync.
+    /// Versions of each sector written since the last sync.
     pub(super) unsynced: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// The number of bytes ever written.
+    /// Total number of bytes ever written.
     pub(super) written: u64,
 }
 
-/// Cuts the bytes, or pads them with zeros. `Vec::resize` goes byte by byte unless it is optimised, and would take half of a test's time.
+/// Truncates `bytes` or pads it with zeros. In unoptimized builds `Vec::resize` works byte by byte, and would take half of a test's time.
 fn resize(bytes: &mut Vec<u8>, len: usize) {
     bytes.truncate(len);
     bytes.extend_from_slice(&vec![0; len - bytes.len()]);
 }
 
 impl Contents {
-    /// A file with this durable content.
+    /// Creates a file with durable content.
     pub(super) fn durable(bytes: &[u8]) -> Self {
         Self { now: bytes.to_vec(), durable: bytes.to_vec(), ..Self::default() }
     }
@@ -57,13 +58,14 @@ impl Contents {
         }
     }
 
+    /// Keeps a random subset of the unsynced sectors, and either the old or the new length.
     pub(super) fn crash(&mut self, prng: &mut Prng) {
         let mut len = self.durable.len();
         if len != self.now.len() && prng.roll().is_multiple_of(2) {
             len = self.now.len();
         }
         resize(&mut self.durable, len);
-        // All sectors, none, or each at random: pure chance would make the two extremes too rare.
+        // Keep all sectors, none, or each at random. Independent draws alone would make the 2 extremes too rare.
         let mood = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
             let start = sector * SECTOR_BYTES;

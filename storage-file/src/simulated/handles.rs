@@ -1,4 +1,4 @@
-//! The store's handles to the simulated disk. They become invalid at the next crash or restart.
+//! [`Folder`], [`File`] and [`Lock`] handles of the simulated disk. The next crash or kill invalidates them.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,10 @@
-//! The names in a folder, the durable ones, and what a crash leaves of the difference.
+//! Entries of a simulated directory: current names, durable names, and the effect of a crash.
 
 use std::collections::BTreeMap;
 
 use consensus_api::Prng;
 
+/// Entries of a simulated directory. Each name maps to a file's position in the disk's file table.
 #[derive(Clone, Default)]
 pub(super) struct Names {
     pub(super) now: BTreeMap<String, usize>,
@@ -29,13 +30,13 @@ impl Names {
         self.durable.clone_from(&self.now);
     }
 
-    /// Gives every file a new number, and makes all names durable.
+    /// Maps every file to a new number, and makes all names durable.
     pub(super) fn renumber(&mut self, other: impl Fn(usize) -> usize) {
         self.now.values_mut().for_each(|file| *file = other(*file));
         self.sync();
     }
 
-    /// Keeps or loses each change since the last sync, at random. If `loses_replaced`, a file that replaces another may be lost with it.
+    /// Keeps or drops each unsynced change at random. If `loses_replaced` is set, a rename over an existing file may lose both files.
     pub(super) fn crash(&mut self, prng: &mut Prng, loses_replaced: bool) {
         for change in std::mem::take(&mut self.unsynced) {
             if !prng.roll().is_multiple_of(2) {
@@ -51,7 +52,7 @@ impl Names {
 }
 
 impl NameChange {
-    /// Returns the name of the file that was replaced, if one was.
+    /// Applies the change to `names`. Returns the target name if a rename replaced an existing file.
     fn apply(&self, names: &mut BTreeMap<String, usize>) -> Option<&str> {
         match self {
             Self::Created(name, file) => {

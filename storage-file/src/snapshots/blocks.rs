@@ -1,7 +1,7 @@
-//! [`Blocks`]: frees the space of a large snapshot in steps.
+//! [`BlockGuard`]: frees the disk blocks of a large snapshot incrementally.
 //!
-//! A file system that frees a file of some GB at once holds up the syncs of the log meanwhile, above all if it passes discards on to its
-//! disk. This concerns only the time that real disks take, so it bypasses the file layer: a simulated disk has no file at such a path.
+//! A file system that frees a file of several GB at once stalls the log's syncs, especially if it issues discards. Only the latency of
+//! real disks is affected, so this module bypasses the `Folder` abstraction: a simulated disk has no real file at the given path.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
@@ -10,22 +10,23 @@ use std::path::Path;
 
 use crate::disk::frees_in_place;
 
-/// So much is freed between two syncs.
+/// Number of bytes freed between 2 syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
-/// A claim on the blocks of a file. Dropping the last one frees them, if the file has no name left. So neither a reader of the
-/// snapshot nor an operator's hard link to it loses anything.
+/// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the file has no links left. Readers of the
+/// snapshot and an operator's hard links are therefore unaffected.
 pub(super) struct Blocks(File);
 
 impl Blocks {
-    /// `None` if there is no such file, if one step frees it, or if its file system gains nothing by steps.
+    /// Locks the file `path`. Returns `None` if the file is missing, is at most one step long, or is on a file system that gains nothing
+    /// from steps.
     pub(super) fn claim(path: &Path) -> io::Result<Option<Self>> {
         match fs::metadata(path) {
             Ok(found) if found.len() > STEP_BYTES && frees_in_place(path)? => {}
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
             _ => return Ok(None),
         }
-        // A snapshot may be read-only, such as in a copy. Then the claim only protects it.
+        // The file may be read-only, for example in a copy. The guard then only keeps other guards from truncating the file.
         let file = File::options().read(true).write(true).open(path).or_else(|_| File::open(path))?;
         file.try_lock_shared()?;
         Ok(Some(Self(file)))
@@ -36,11 +37,11 @@ impl Blocks {
         if found.nlink() > 0 {
             return Ok(());
         }
-        // Fails while there is another claim.
+        // Fails while another guard exists.
         self.0.try_lock()?;
         for step in (0..found.len().div_ceil(STEP_BYTES)).rev() {
             self.0.set_len(step * STEP_BYTES)?;
-            // Otherwise a journal collects the steps, and frees them together.
+            // Without a sync, the journal would collect the steps and free them together.
             self.0.sync_data()?;
         }
         Ok(())
@@ -49,7 +50,7 @@ impl Blocks {
 
 impl Drop for Blocks {
     fn drop(&mut self) {
-        // What is left is freed by the last claim, or by the system when the file is closed.
+        // On failure, the last guard frees the rest, or the kernel does when the file is closed.
         let _ = self.free();
     }
 }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
     use crate::FileLog;
 
-    /// Writes a snapshot that takes more than one step. Returns its file, by which the test sees its length even without a name.
+    /// Writes a snapshot larger than one step. Returns its open file, whose length the test can query after the file is unlinked.
     fn write(snapshots: &dyn SnapshotStorage, folder: &Path, index: u64) -> File {
         let membership = Membership::of_voters([NodeId(1)]).unwrap();
         let mark = SnapshotMark { index: Index(index), generation: Generation::ZERO, membership };

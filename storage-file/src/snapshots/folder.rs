@@ -1,4 +1,4 @@
-//! [`SnapshotFolder`]: where the snapshots of a log are.
+//! [`SnapshotDirectory`]: locates and creates the directory that holds a log's snapshots.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,16 +6,17 @@ use consensus_api::StorageError;
 
 use crate::disk::Folder;
 
-/// The folder within the log's.
+/// Name of the snapshot directory within the data directory.
 pub(crate) const FOLDER: &str = "snapshots";
 
+/// Lazily opened snapshot directory of one log.
 #[derive(Clone)]
 pub(crate) struct SnapshotFolder {
-    /// The log's folder.
+    /// The data directory.
     pub(crate) root: Arc<dyn Folder>,
-    /// The name of a subfolder, for every group but 0.
+    /// Name of the group's subdirectory, or `None` for group 0.
     of_group: Option<String>,
-    /// The folder, once its name is durable. Opening it takes two syncs, as many as a small snapshot itself.
+    /// The subdirectory, cached once its name is durable. Opening it takes 2 syncs, as many as writing a small snapshot.
     opened: Arc<OnceLock<Arc<dyn Folder>>>,
 }
 
@@ -24,7 +25,7 @@ impl SnapshotFolder {
         Self { root, of_group, opened: Arc::default() }
     }
 
-    /// The folder, created durably if missing.
+    /// Opens the directory, and creates it durably if it is missing.
     pub(crate) fn open(&self) -> Result<Arc<dyn Folder>, StorageError> {
         let Some(name) = &self.of_group else { return folder(&*self.root) };
         if let Some(opened) = self.opened.get().filter(|opened| opened.list().is_ok()) {
@@ -36,7 +37,7 @@ impl SnapshotFolder {
     }
 }
 
-/// The folder of group 0, created durably if missing.
+/// Opens the snapshot directory of group 0, and creates it durably if it is missing.
 pub(super) fn folder(root: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError> {
     within(root, FOLDER)
 }

@@ -1,4 +1,4 @@
-//! The preparation of one spare, from its first byte to its final name.
+//! Preallocation of one spare (an unused segment file): creation, zero-filling and the final rename.
 
 use std::io;
 use std::sync::Arc;
@@ -10,27 +10,28 @@ use crate::disk::{File, Folder};
 use crate::recycled::Recycled;
 use crate::segment::{self, UNFINISHED};
 
-/// A file is filled in pieces of this size, each synced before the next: a sync of the log waits for one piece at most.
+/// Granularity of zero-filling in bytes. Each chunk is synced before the next, so a sync of the log waits for at most one chunk.
 pub(super) const PIECE_BYTES: u64 = 256 << 10;
-/// If much is wanted at once, the log is writing a lot itself, and larger pieces take less disk time.
+/// Maximum chunk size in bytes. Larger chunks take less disk time, and are used when the log itself writes a lot.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 static ZEROS: [u8; PIECE_BYTES_MAX as usize] = [0; PIECE_BYTES_MAX as usize];
 
-/// A file that is becoming a spare. Until then it has a temporary name, so that the next start removes it.
+/// A spare in progress. The file has a temporary name, so that the next start removes it.
 pub(crate) struct Allocation {
     seq: u64,
     bytes: u64,
     file: Arc<dyn File>,
-    /// Filled durably up to here.
+    /// Offset up to which the file is durably filled.
     filled: u64,
 }
 
-/// Prepares a spare of this length in one go.
+/// Preallocates a spare of `bytes` bytes synchronously.
 pub(crate) fn prepare(folder: &dyn Folder, seq: u64, bytes: u64) -> Result<Arc<dyn File>, StorageError> {
     Allocation::begin(folder, seq, bytes, None)?.fill(folder, || bytes)?.finish(folder)
 }
 
-/// The spare for segment `seq` that an earlier process has prepared, if it exists and has this length.
+/// Opens the spare for the segment `seq` that an earlier process preallocated. Returns `None` unless the file is a spare of `bytes`
+/// bytes.
 pub(crate) fn adopt(
     folder: &dyn Folder,
     seq: u64,
@@ -52,21 +53,21 @@ fn unfinished_name(seq: u64) -> String {
     format!("{seq:016x}{UNFINISHED}")
 }
 
-/// Does a step of the preparation of segment `seq`. Removes the file after an error.
+/// Runs one preallocation step for the segment `seq`. Removes the temporary file after an error.
 fn attempt<T>(
     folder: &dyn Folder,
     seq: u64,
     work: impl FnOnce() -> io::Result<T>,
 ) -> Result<T, StorageError> {
     work().map_err(|error| {
-        // Frees the space. If the removal fails, the next start repeats it.
+        // Free the space. If the removal fails, the next start retries.
         drop(folder.remove(&unfinished_name(seq)));
         StorageError::io("cannot prepare a segment", folder.path().join(segment::file_name(seq)))(error)
     })
 }
 
 impl Allocation {
-    /// Begins a file of this length; from a `recycled` one, if there is any, whose blocks are already allocated.
+    /// Starts a spare of `bytes` bytes. Reuses a file from `recycled` if possible, because its blocks are already allocated.
     pub(crate) fn begin(
         folder: &dyn Folder,
         seq: u64,
@@ -85,7 +86,7 @@ impl Allocation {
         })
     }
 
-    /// Fills the file with zeros until `wanted_bytes` are filled.
+    /// Fills the file with zeros up to `wanted_bytes()`, which is queried again after each chunk.
     pub(crate) fn fill(
         mut self,
         folder: &dyn Folder,
@@ -106,6 +107,7 @@ impl Allocation {
         &self.file
     }
 
+    /// Writes `bytes` at the start of the file, and syncs.
     pub(crate) fn write(&self, folder: &dyn Folder, bytes: &[u8]) -> Result<(), StorageError> {
         attempt(folder, self.seq, || {
             self.file.write_at(bytes, 0)?;
@@ -117,9 +119,10 @@ impl Allocation {
         self.filled == self.bytes
     }
 
+    /// Syncs the file and durably renames it to its segment name.
     pub(crate) fn finish(self, folder: &dyn Folder) -> Result<Arc<dyn File>, StorageError> {
         attempt(folder, self.seq, || {
-            // The content must be durable before the file has its name: it tells whether the file is a segment or a spare.
+            // The content must be durable before the rename, because recovery tells a segment from a spare by the content.
             self.file.sync()?;
             folder.rename(&unfinished_name(self.seq), &segment::file_name(self.seq))?;
             if !mutated("file/segment-name-not-synced") {

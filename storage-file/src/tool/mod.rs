@@ -1,6 +1,6 @@
-//! The program `quorate-log`, which is also a command of the operators' program `quorate`: examines the log of a stopped node.
+//! The program `quorate-log`, also available as `quorate log`: examines the log of a stopped node.
 //!
-//! It changes nothing and needs no write permission, so it also works on a disk that was remounted read-only.
+//! The tool changes nothing and needs no write permission, so it also works on a disk that was remounted read-only.
 
 mod report;
 
@@ -14,50 +14,51 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::inspect::{Inspection, NO_GROUP, Part, Verdict, entries_in};
 
-/// What to do with a log.
+/// Subcommands of `quorate-log`.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Checks whether a node would start from the log in this folder, and shows what it would report.
+    /// Checks whether a node would start from the log in this directory, and shows what the node would report.
     Verify {
-        /// The folder of the log.
+        /// Data directory of the log.
         folder: PathBuf,
-        /// The folder is a copy that was made for this examination: it is not refused for being one.
+        /// Accept a directory that is a copy of the original.
         #[arg(long)]
         copy: bool,
-        /// One JSON object instead of text.
+        /// Print one JSON object instead of text.
         #[arg(long)]
         json: bool,
     },
-    /// Shows the parts of the log, and where and why it ends if it is damaged.
+    /// Lists the segments of the log. For a damaged log, shows where and why the log ends.
     Inspect {
-        /// The folder of the log.
+        /// Data directory of the log.
         folder: PathBuf,
-        /// Each batch, too.
+        /// Also list each batch.
         #[arg(long)]
         batches: bool,
-        /// Each batch and each record in it, too.
+        /// Also list each batch and its records.
         #[arg(long)]
         records: bool,
-        /// In the folder of a host: the group whose batches are shown.
+        /// Group whose batches are shown, in the directory of a host.
         #[arg(long, default_value_t = 0)]
         group: u32,
-        /// One JSON object a line instead of text.
+        /// Print one JSON object per line instead of text.
         #[arg(long)]
         json: bool,
     },
-    /// Writes the live entries, one JSON object a line, their bodies in hexadecimal digits.
+    /// Prints the live entries, one JSON object per line, with the bodies in hexadecimal.
     Export {
-        /// The folder of the log.
+        /// Data directory of the log.
         folder: PathBuf,
-        /// In the folder of a host: the group whose entries are written.
+        /// Group whose entries are printed, in the directory of a host.
         #[arg(long, default_value_t = 0)]
         group: u32,
     },
 }
 
 impl Command {
-    /// Does it, prints the result, and returns the exit code: 0 if the log is sound, 1 if it is refused, 2 if it cannot be examined. Long
-    /// work shows a progress bar, unless the output itself goes to the terminal. `program` is the prefix of errors.
+    /// Runs the command, prints the result, and returns the exit code: 0 if the log is intact, 1 if a node would reject it, 2 if it
+    /// cannot be examined. Shows a progress bar unless the output itself goes to the terminal. Error messages are prefixed with
+    /// `program`.
     pub fn run(&self, program: &str) -> ExitCode {
         let json = matches!(self, Self::Verify { json: true, .. } | Self::Inspect { json: true, .. });
         self.run_with(|error| {
@@ -69,7 +70,7 @@ impl Command {
         })
     }
 
-    /// Like [`run`](Self::run), for a program that reports errors in its own way.
+    /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of printing it.
     pub fn run_with(&self, complain: impl FnOnce(&StartError)) -> ExitCode {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
@@ -89,10 +90,10 @@ impl Command {
     }
 }
 
-/// The exit code of a program ended by SIGPIPE, as most are when their reader exits.
+/// Exit code of a process killed by SIGPIPE, as most programs are when their output pipe is closed.
 const READER_GONE: u8 = 128 + 13;
 
-/// Whether the reader of the output has exited, like `head` does.
+/// Returns whether the output pipe was closed, for example by `head`.
 fn is_reader_gone(error: &StartError) -> bool {
     matches!(
         error,
@@ -100,7 +101,7 @@ fn is_reader_gone(error: &StartError) -> bool {
     )
 }
 
-/// Whether the error concerns the content of the folder.
+/// Returns whether `error` rejects the directory's content, as opposed to a failure to read it.
 const fn is_refusal(error: &StartError) -> bool {
     use StorageError::{Corrupt, Foreign, Version};
     matches!(
@@ -109,7 +110,7 @@ const fn is_refusal(error: &StartError) -> bool {
     )
 }
 
-/// A progress bar that is removed however the work ends.
+/// Creates a progress bar that is cleared on success and on failure.
 fn bar(len: u64, style: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(style);
     let bar = ProgressBar::new(len).with_finish(ProgressFinish::AndClear);
@@ -119,12 +120,12 @@ fn bar(len: u64, style: &str) -> ProgressBar {
 const OF_BYTES: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
 const OF_ENTRIES: &str = "{bar:40} {pos} of {len} entries, {eta} left";
 
-/// A progress bar beside output lines: hidden if these go to the terminal.
+/// Creates a progress bar for a command that prints lines. The bar is hidden if the lines go to the terminal.
 fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
     if io::stdout().is_terminal() { ProgressBar::hidden() } else { bar(len, style) }
 }
 
-/// Reads the whole log.
+/// Verifies the whole log, with a progress bar.
 fn read(log: &Inspection) -> Result<Verdict, StartError> {
     let bar = bar(log.bytes()?, OF_BYTES);
     let verdict = log.verify(|bytes| bar.inc(bytes));
@@ -135,7 +136,7 @@ fn read(log: &Inspection) -> Result<Verdict, StartError> {
 fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let verdict = read(&log)?;
-    // A start does not verify each entry's own checksum; readers do.
+    // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
     read_entries(&log, (&verdict, groups), &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
     let told = print(&report::verdict(&verdict, json));
@@ -164,7 +165,7 @@ fn inspect(
         Part::Unreadable(error) => print(&report::unreadable(&error, json)),
     })?;
     bar.finish_and_clear();
-    // Verifies the rest, which also reports where and why a damaged log ends.
+    // Verify the log, which also reports where and why a damaged log ends.
     let is_there = read(&log)?.groups().any(|(found, ..)| found == group);
     if is_there { Ok(()) } else { Err(NO_GROUP.into()) }
 }

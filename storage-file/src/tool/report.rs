@@ -1,4 +1,4 @@
-//! The output of the tool, as text and as JSON.
+//! Formats the output of `quorate-log` as text or JSON.
 
 use consensus_api::{Entry, GroupId, Op, StorageError};
 use serde_json::json;
@@ -16,7 +16,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             })
         });
         return json!({
-            "clean": true, // a log that is not clean is refused
+            "clean": true, // a damaged log yields an error instead
             "unfinished_batch": found.is_torn,
             "copied": found.copied.is_some(),
             "store": store.to_string(),

@@ -1,4 +1,4 @@
-//! A batch in a group gets the same bytes as one encoded for its final position.
+//! Tests that a batch in a write group gets the same bytes as a batch encoded directly for its final position.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -16,7 +16,8 @@ fn position(seed: Seed, offset: u64) -> BatchPosition {
     BatchPosition { seed, offset, header }
 }
 
-/// Every kind of operation, with bodies with and without padding, and longer than what an operation's checksum covers.
+/// Returns batches with every kind of operation. Entry bodies come with and without padding, and some exceed what the operation checksum
+/// covers.
 fn batches() -> Vec<Batch> {
     let entry = |index: u64, kind: EntryKind, body: Bytes| {
         let mut entry = Entry::new(kind, 1, ProposalId::default(), LogTime(index), body);
@@ -53,7 +54,7 @@ fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
         for (number, batch) in (0..).zip(&batches()) {
             group.push(WriteSeq(number), None, batch, encoded_for);
         }
-        // Back and forth: a batch may have been sealed for a segment into which it did not fit.
+        // Switch seeds back and forth: a header may have been written for a segment into which the batch then did not fit.
         for (seed, offset) in [(first, 4096), (second, 8192), (first, 12_288)] {
             for (number, batch) in batches().iter().enumerate().filter(|(_, batch)| !batch.is_empty()) {
                 let mut expected = Vec::new();

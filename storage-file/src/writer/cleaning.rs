@@ -1,7 +1,7 @@
-//! Frees the old segments of a log that groups share. One idle group would keep a segment, and all later ones, for ever.
+//! Log cleaning for a log that several groups share. Without it, one idle group would pin a segment, and all later segments, forever.
 //!
-//! A group with few entries has them *copied forward*: put again, at the same indices, at the end of the same log. So there is no second
-//! queue, whose order a crash could confuse with that of the first. A group with more is asked to take a snapshot.
+//! A group with few entries has them *copied forward*: appended again to the same log, with the same indices. There is no second log
+//! whose order relative to the first could be lost in a crash. A group with more entries is asked to take a snapshot.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Index, Op, StorageError};
@@ -10,41 +10,42 @@ use super::Writer;
 use crate::operation::LogId;
 use crate::reader::read_extent;
 
-/// A log with more bytes is never small.
+/// Maximum size in bytes of a small log, whose entries are copied forward.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
-/// All small logs together take at most this fraction of the segments. That bounds how much more is written than was submitted.
+/// All small logs together take at most `1 / SMALL_DIVISOR` of the allowed segments, which bounds write amplification.
 const SMALL_PART: u64 = 16;
-/// The most bytes in one step, but for one large entry. Submitted batches wait for no more than that.
+/// Maximum bytes copied in one step, except for a single large entry. Bounds the delay of submitted batches.
 const STEP_BYTES_MAX: u64 = 1 << 20;
-/// A step takes at most this fraction of a short segment.
+/// One step copies at most `1 / STEP_DIVISOR` of a small segment.
 const STEP_PART: u64 = 8;
 
-/// What is left to do about old segments.
+/// Plan and progress of log cleaning.
 #[derive(Default)]
 pub(super) struct Cleaning {
-    /// Whether the last plan was made in the current segment.
+    /// True if the last plan was made in the current segment.
     pub(super) is_planned: bool,
-    /// While the disk is full: the oldest needed segment when the last plan was made.
+    /// Oldest needed segment at the time of the last plan, if the disk was full then.
     planned_when_full: Option<u64>,
-    /// The segments before this one are to be freed.
+    /// Segments before this number are to be freed.
     before: u64,
-    /// The logs whose entries in them are still to be copied, each with the last one that was.
+    /// Logs whose entries in those segments still have to be copied, each with the last index copied so far.
     logs: Vec<(LogId, Index)>,
-    /// Whether the write group holds copies.
+    /// True if the write group holds copied entries.
     is_copying: bool,
-    /// How many segments copies have begun since large logs were last taken on.
+    /// Number of segments that copies have started since large logs were last copied.
     segments_of_copies: u64,
 }
 
 impl Writer {
-    /// Has the next step plan anew, if the disk is full: no new segment would lead to that.
+    /// Makes the next step replan if the disk is full. Normally a new segment triggers planning, but a full disk gets no new segment.
     pub(crate) fn plan_again_if_full(&mut self) {
         if self.is_full() && self.cleaning.logs.is_empty() {
             self.cleaning.planned_when_full = None;
         }
     }
 
-    /// Fills the write group, which must be done, with the next old entries, if any are to be copied. Returns whether it did.
+    /// Fills the write group with the next entries to copy forward. The group must be completely written. Returns whether there is
+    /// anything to write.
     pub(crate) fn copy_forward(&mut self) -> Result<bool, StorageError> {
         let when_full = self.is_full().then(|| self.oldest_needed());
         if !self.cleaning.is_planned || when_full != self.cleaning.planned_when_full {
@@ -81,28 +82,28 @@ impl Writer {
         Ok(self.cleaning.is_copying)
     }
 
-    /// Called once as much of the write group is written as had room.
+    /// Finishes a copy step. Called after the write group was written as far as disk space allowed.
     pub(super) fn end_copying(&mut self) {
         if !std::mem::take(&mut self.cleaning.is_copying) {
             return;
         }
         self.has_compacted = true;
-        // A segment that copies have begun is no reason for more copies: that might never end.
+        // A segment that copies have started must not trigger more copies, or copying might never end.
         let has_begun_one = !std::mem::replace(&mut self.cleaning.is_planned, true);
         self.cleaning.segments_of_copies += u64::from(has_begun_one);
         if mutated("file/copy-waits-for-room") {
             return;
         }
         if !self.group.is_done() {
-            // A copy that waited for room would hold up the compactions that make some.
+            // Abandon the copy: waiting for space would block the compactions that free space.
             self.group.clear();
             self.cleaning.logs.clear();
             self.spare.set_lacking(false);
         }
     }
 
-    /// Decides for each log with entries in a segment too many whether they are copied, or whether it is asked to take a snapshot. On a
-    /// full disk the oldest segment is one too many: its file becomes the next.
+    /// Decides for each log with entries in an excess segment whether to copy the entries or to request a snapshot. On a full disk the
+    /// oldest segment is excess, because its file can be recycled as the next segment.
     fn plan_cleaning(&mut self, is_full: bool) {
         let (oldest, newest) = (self.oldest_needed(), self.segment.header.seq);
         let (count, segments_max) = (newest + 1 - oldest, self.shared_segments_max);
@@ -122,16 +123,16 @@ impl Writer {
             old.extend((bytes > 0).then_some((id, log.extents.bytes())));
         }
         drop(logs);
-        // A group may be unable to take a snapshot, or not run at all. Copying is worth it while most of the log is dead.
+        // A group may be unable to take a snapshot, or may not be running. Copying large logs pays off while most of the log is dead.
         let copies_all = if is_full {
             old_bytes <= (self.capacity - self.end) / 2
         } else {
-            // Live entries may fill segments badly. So at least as much must be submitted again as the last copies took.
+            // Live entries may pack badly into segments. Wait until at least as much was submitted as the last copies took.
             let count_max = segments_max + segments_max / 2 + 2 * self.cleaning.segments_of_copies;
             count > count_max && live_bytes <= count * self.segment_bytes / 2
         };
         let small_bytes = if is_full && !copies_all {
-            0 // copies of some would free nothing, and take the room that votes and compactions need
+            0 // a partial copy would free nothing, and take the space that votes and compactions need
         } else {
             SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups)
         };

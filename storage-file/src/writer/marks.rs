@@ -1,5 +1,5 @@
-//! Marks after the end of the log: they prove to recovery that everything before them is durable, which tells damage from a torn write. A
-//! mark must survive damage to the data that it covers, so it is in another sector or page.
+//! End markers: empty batches that prove to recovery that everything before them is durable, which distinguishes damage from a torn
+//! write. A marker must survive damage to the data that it covers, so it extends into another sector or page.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use crate::batch::PAGE_BYTES;
 
 const SECTOR_BYTES: u64 = 512;
 
-/// The kinds of marks. Each states that everything before it is durable.
+/// Kind of end marker. Each marker consists of 2 empty batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mark {
-    /// The log is idle. The mark fills up the current sector, so that its second half is in another one.
+    /// The log is idle. The first batch pads the current sector, so that the second batch is in the next sector.
     Idle,
-    /// The log is closed. The second half begins a page, at least one page after the end.
+    /// The log is closed. The second batch begins a page, at least one page after the end of the data.
     Closed,
 }
 
 impl Writer {
-    /// Fills up the sector in which the group ends. The next batch will state that the group is durable, and damage to one sector must
-    /// not hit both. Skipped where hard state and compactions need the space.
+    /// Pads the last sector of the write group with an empty batch. The next batch will record the group as durable, and one damaged
+    /// sector must not destroy both. Skipped if hard state and compactions need the space.
     pub(super) fn fill_sector(&mut self) {
         let filled = (self.end + MARK_BYTES).next_multiple_of(SECTOR_BYTES);
         let is_open = !self.run.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
@@ -36,14 +36,15 @@ impl Writer {
         }
     }
 
-    /// How long the last sync has not been recorded by a [`mark`](Self::mark).
+    /// Returns the time since the last sync, or `None` if an end marker already confirms that sync.
     pub(crate) fn unmarked_for(&self) -> Option<Duration> {
         self.unmarked_since.map(|since| since.elapsed())
     }
 
-    /// Records, without a sync, that everything up to here is durable. Until then damage to the last group could not be distinguished from
-    /// a torn write. The mark consists of two empty batches in different blocks, so that damage to the end of the log spares one of them.
-    /// On a full disk it may be missing.
+    /// Writes an end marker without syncing. Until the marker is written, damage to the last write group looks like a torn write.
+    ///
+    /// The 2 batches of the marker are in different blocks, so that damage to the end of the log leaves one of them. On a full disk the
+    /// marker may be omitted.
     pub(crate) fn mark(&mut self, mark: Mark) -> Result<(), StorageError> {
         self.unmarked_since = None;
         if !self.catch_up()? {

@@ -1,6 +1,8 @@
-//! Where the log continues after a start. Nothing is written over a torn end. Instead, a new file follows the last segment, or replaces it
-//! with a copy of its content if that is small. Where files cannot be replaced safely, the log continues in the last segment, unless its
-//! end is torn. So frequent starts do not accumulate files.
+//! Chooses the file in which the log continues after a start.
+//!
+//! A torn tail is never overwritten. A new file either follows the last segment, or replaces a small last segment with a copy of its
+//! content. If the file system cannot replace files safely, the log continues in the last segment unless the tail is torn. Frequent
+//! restarts therefore do not accumulate files.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -25,35 +27,36 @@ use crate::shared::{Shared, lock};
 use crate::spare::{self, Allocation, Spare};
 use crate::write_group::WriteGroup;
 
-/// The length of the first segment after a start: short, so that the start need not wait until a whole one is filled.
+/// Size in bytes of the first segment after a start. The segment is small so that startup need not wait for a full preallocation.
 const FIRST_BYTES: u64 = 1 << 20;
-/// How long the disk is left to a node that starts, before a whole spare is filled.
+/// Length of the startup phase, during which no whole spare is preallocated.
 const START: Duration = Duration::from_millis(500);
 
-/// The parts of the log that the writer uses.
+/// Directory, threads and settings that the writer shares with the rest of the log.
 #[derive(Clone)]
 pub(crate) struct Resources {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
-    /// Handles snapshots, and removes segments.
+    /// Thread for snapshot I/O and segment removal.
     pub(crate) background: IoThread,
-    /// Prepares segments. That can take seconds, for which snapshots should not wait.
+    /// Thread for preallocating segments. Preallocation can take seconds, and must not delay snapshots.
     pub(crate) spares: IoThread,
-    /// Segment files kept for reuse, until something else needs their space.
+    /// Segment files kept for reuse until another write needs their space.
     pub(crate) recycled: Arc<Recycled>,
     pub(crate) segment_bytes: u64,
     pub(crate) shared_segments_max: u64,
 }
 
+/// Recovered state from which the writer starts.
 pub(crate) struct Found {
     pub(crate) store: StoreId,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     pub(crate) last: LastSegment,
-    /// The segment after the last, if a spare was ready.
+    /// Preallocated file for the segment after `last`, if the previous process left a usable spare.
     pub(crate) spare: Option<Arc<dyn File>>,
 }
 
-/// Runs an operation that needs this much space. If the disk is full, retries with half as much, down to `least`.
+/// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down to `least`.
 fn with_fewer<T>(
     mut bytes: u64,
     least: u64,
@@ -67,7 +70,7 @@ fn with_fewer<T>(
     }
 }
 
-/// A copy of a short segment's content, ready to replace it.
+/// A copy of a small last segment, ready to be renamed over the original.
 struct Successor {
     segment: Arc<Segment>,
     allocation: Allocation,
@@ -77,6 +80,7 @@ struct Successor {
 }
 
 impl Writer {
+    /// Creates the writer, and durably prepares the segment in which the log continues.
     pub(crate) fn start(resources: Resources, found: Found) -> Result<Self, StorageError> {
         let Resources { folder, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
             resources;
@@ -123,7 +127,7 @@ impl Writer {
         };
         writer.continue_after(&last)?;
         if writer.unsealed.is_none() {
-            writer.renew_copy_guard(); // otherwise that is done with the seal
+            writer.renew_copy_guard(); // otherwise the guard is renewed together with the seal
         }
         if !writer.sync()? {
             return Err(StorageError::Full { path: writer.folder.path().to_owned() });
@@ -131,24 +135,27 @@ impl Writer {
         Ok(writer)
     }
 
-    /// How long the start still lasts. `None` once [`end_start_if_due`](Self::end_start_if_due) has ended it.
+    /// Returns the remaining time of the startup phase, or `None` once [`end_startup_if_due`](Self::end_startup_if_due) has ended the
+    /// phase.
     pub(crate) fn rest_of_start(&self) -> Option<Duration> {
         self.starts_until.map(|until| until.saturating_duration_since(Instant::now()))
     }
 
-    /// Has the spare filled, once the start is over.
+    /// Ends the startup phase if its time is up, and starts filling the spare.
     pub(crate) fn end_start_if_due(&mut self) {
         if self.starts_until.take_if(|until| *until <= Instant::now()).is_some() {
             self.spare.fill(self.wanted_of_next());
         }
     }
 
+    /// Resumes the last segment, replaces it, or starts the next segment.
     fn continue_after(&mut self, last: &LastSegment) -> Result<(), StorageError> {
         let first_bytes = self.segment_bytes.min(FIRST_BYTES);
         let oldest = lock(&self.segments).front().map_or(0, |oldest| oldest.header.seq);
-        // If a snapshot has taken the place of missing segments, only the head of a new one records that.
+        // If a snapshot has replaced missing segments, only the checkpoint of a new segment records that.
         let mut is_whole = oldest <= last.oldest_needed;
-        // A crash may have torn off its head. Then only older segments have the votes, and a new head must repeat them.
+        // A crash may have torn off the last segment's checkpoint. Then only older segments have the votes, and a new checkpoint must
+        // repeat them.
         let mut has_head = last.has_operations || self.shared.logs().head().is_empty();
         has_head |= mutated("file/segment-without-its-head");
         is_whole &= has_head;
@@ -165,7 +172,7 @@ impl Writer {
         self.follow(last, first_bytes)
     }
 
-    /// Whether the last segment has a head, batches of this version, no torn end, and room.
+    /// Returns whether the last segment has a checkpoint, the current format version, no torn tail, and free space.
     fn is_resumable(&self, last: &LastSegment) -> bool {
         let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
         let has_room = last.end + self.kept_bytes() + super::MARK_BYTES <= last.capacity;
@@ -178,7 +185,7 @@ impl Writer {
         self.prev_checksum = last.last_checksum;
         self.oldest_claimed = last.oldest_needed;
         self.removable = Some(last.oldest_needed);
-        // The previous process may have ended before it recorded that segments are no longer needed.
+        // The previous process may have exited before it recorded that segments are no longer needed.
         self.has_compacted = true;
         let header = self.segment.header;
         let segments = lock(&self.segments);
@@ -186,17 +193,18 @@ impl Writer {
         drop(segments);
         self.shared.set_seed(self.segment.seed);
         self.spare.request(header.seq + 1, self.wanted_of_next());
-        // After a closing mark, damage to the next batch would look like an earlier use of the file.
+        // Write a new end marker: directly after the marker of a closed log, a damaged batch would look like stale data of a recycled
+        // file.
         self.mark(Mark::Idle)
     }
 
-    /// Begins a segment after the last one. Its header states where that one ends.
+    /// Starts a new segment after `last`. The new header records where `last` ends.
     fn follow(&mut self, last: &LastSegment, first_bytes: u64) -> Result<(), StorageError> {
         let file = if let Some(ready) = self.spare.take()? {
             ready
         } else {
             let (folder, seq) = (&*self.folder, last.segment.header.seq + 1);
-            // A segment without room for its head would stay, and each further start would leave another.
+            // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
             let head_bytes = batch::encoded_len(&self.shared.logs().head()) as u64 + super::MARK_BYTES;
             let least = segment::HEADER_BYTES + head_bytes.next_multiple_of(segment::HEADER_BYTES);
             with_fewer(first_bytes.max(least), least, |bytes| spare::prepare(folder, seq, bytes))?
@@ -208,12 +216,13 @@ impl Writer {
         Ok(())
     }
 
-    /// A file with the last segment's content, if that is at most half of the file. So at least as much must be written again before the
-    /// next segment. `None` if there is more, or no space for both files.
+    /// Copies the last segment's content into a new file of up to `bytes` bytes. Returns `None` if there is no space for both files, or
+    /// if the content would fill more than half of the file. The limit ensures that at least as much is written again before the next
+    /// segment starts.
     fn prepare_successor(&self, last: &LastSegment, bytes: u64) -> Result<Option<Successor>, StorageError> {
         let header = last.segment.header;
         let held = last.end - segment::HEADER_BYTES;
-        // The first segment of a log is only a header.
+        // Segment 1 has only a header.
         if header.seq == 1 || held > (bytes - segment::HEADER_BYTES) / 2 {
             return Ok(None);
         }
@@ -226,14 +235,14 @@ impl Writer {
         }
     }
 
-    /// Whether a rename replaces a file at once. On FAT a power failure may leave neither; and on an SMB share, if another program has the old file
-    /// open, Linux removes that and then cannot use its name.
+    /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both files. On an SMB share, if another
+    /// program has the old file open, Linux deletes that file and then cannot reuse its name.
     fn replaces_safely(&self) -> Result<bool, StorageError> {
         let volume = self.folder.volume().map_err(StorageError::io("cannot look at", self.folder.path()))?;
         Ok(!volume.renumbers)
     }
 
-    /// Copies the operations of a segment, whose bytes are `old`, into one batch of a new file with the same number.
+    /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new file with the same segment number.
     fn copy(&self, last: &LastSegment, old: &[u8], bytes: u64) -> Result<Option<Successor>, StorageError> {
         let folder = &*self.folder;
         let before = last.segment.header;
@@ -262,13 +271,13 @@ impl Writer {
             return Ok(None);
         };
         allocation.write(folder, &page)?;
-        // Verified by reading it like the next start would, before anything depends on it.
+        // Verify the copy by reading it as the next start would, before anything depends on it.
         let contents = Contents::read(folder, &segment, None)?;
         let bytes = page.len() as u64;
         Ok((contents.end == bytes).then_some(Successor { segment, allocation, contents, bytes, checksum }))
     }
 
-    /// Replaces the last segment by its successor.
+    /// Renames the copy over the last segment, and points the index and the writer at the copy.
     fn succeed(&mut self, successor: Successor) -> Result<(), StorageError> {
         let Successor { segment, allocation, mut contents, bytes, checksum } = successor;
         self.file = allocation.finish(&*self.folder)?;
@@ -299,8 +308,8 @@ impl Writer {
     }
 }
 
-/// Appends a batch for this position to `out`, with all operations of the segment `old`, which has this seed. Returns its checksum;
-/// `None` if the operations have changed since recovery.
+/// Appends one batch with all operations of the segment bytes `old`, whose checksums use `seed`, to `out`. Returns the header's checksum,
+/// or `None` if the operations have changed since recovery.
 fn copy_operations(old: &[u8], seed: Seed, position: &BatchPosition, out: &mut Vec<u8>) -> Option<u32> {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);

@@ -1,4 +1,4 @@
-//! The switch to the next segment, and the removal of old ones.
+//! Segment rotation, sealing, and the removal of old segments.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::segment::{self, Segment, SegmentHeader};
 use crate::shared::lock;
 use crate::spare;
 
-/// Begins a segment in the prepared `file`. Writes nothing yet: the returned page must be written first.
+/// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's length. Nothing is written yet: the
+/// caller must write the returned header page first.
 pub(super) fn begin(
     folder: &dyn Folder,
     file: Arc<dyn File>,
@@ -29,7 +30,7 @@ pub(super) fn begin(
     Ok((Arc::new(Segment::new(header, checksum, path, file)), page))
 }
 
-/// Creates the first segment of a new log durably: only a header.
+/// Durably creates segment 1 of a new log, which has only a header.
 pub(crate) fn create_first(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     let file = spare::prepare(folder, 1, segment::HEADER_BYTES)?;
     let write = || {
@@ -49,19 +50,19 @@ pub(crate) fn create_first(folder: &dyn Folder, store: StoreId) -> Result<(), St
     write().map_err(StorageError::io("cannot begin", folder.path().join(segment::file_name(1))))
 }
 
-/// A segment that the log has left.
+/// A seal to write after the end of a finished segment. The seal lets recovery detect that the next segment is missing.
 pub(super) struct Seal {
     segment: Arc<Segment>,
-    /// Its end, where the seal is written.
+    /// End of the segment's batches, where the seal is written.
     end: u64,
     bytes: [u8; HEADER_BYTES],
-    /// Whether the file is truncated after the seal.
+    /// True if the file is truncated at `end` before the seal is written.
     pub(super) is_cut: bool,
 }
 
 impl Seal {
-    /// The seal is the header of a batch that cannot follow, and states that the batch in its place was durable. If the next segment
-    /// exists, recovery ignores the seal. If not, the seal proves that a segment is missing.
+    /// Encodes the seal: a batch header with a number that cannot follow, which records the skipped batch as durable. If the next segment
+    /// exists, recovery ignores the seal. Otherwise the seal proves that a segment is missing.
     pub(super) fn new(segment: &Arc<Segment>, end: u64, first_of_next: u64, is_cut: bool) -> Self {
         let header = BatchHeader {
             seq: first_of_next + 1,
@@ -73,7 +74,7 @@ impl Seal {
         Self { segment: segment.clone(), end, bytes, is_cut }
     }
 
-    /// The seal of the segment before the one with the header `next`: the previous process may have ended before it wrote it.
+    /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may have exited before writing the seal.
     pub(super) fn again(segment: &Arc<Segment>, next: &SegmentHeader) -> Self {
         Self::new(segment, next.prev_end, next.prev_last_batch.saturating_add(1), true)
     }
@@ -89,7 +90,8 @@ impl Seal {
 }
 
 impl Writer {
-    /// Begins the next segment with all that must survive the removal of older ones. Everything before it is synced.
+    /// Starts the next segment in `file`, with a checkpoint of all state that must survive the removal of older segments. All earlier
+    /// batches must be synced.
     pub(super) fn move_on(&mut self, file: Arc<dyn File>, prev_last_batch: u64) -> Result<(), StorageError> {
         let oldest_needed = self.oldest_needed();
         let seq = self.segment.header.seq + 1;
@@ -133,7 +135,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The version of a segment that is begun now. A program from before groups can open a folder that never had any.
+    /// Returns the format version for a new segment. A directory that only ever had group 0 stays readable for versions without groups.
     pub(super) fn format_version(&self) -> u16 {
         if self.shared.logs().is_shared() {
             segment::FORMAT_VERSION_OF_GROUPS
@@ -142,7 +144,7 @@ impl Writer {
         }
     }
 
-    /// Does what had to wait for a sync of the segment.
+    /// Starts the background work that had to wait for a sync: sealing the previous segment and removing old segments.
     pub(super) fn after_sync(&mut self) {
         if let Some(seal) = self.unsealed.take() {
             let (folder, shared) = (self.folder.clone(), self.shared.clone());
@@ -161,7 +163,7 @@ impl Writer {
         }
     }
 
-    /// Outdates all copies of the folder, in the background. See `copy_guard`.
+    /// Replaces `PLACE` in the background, so that all existing copies of the directory are rejected. See [`copy_guard`].
     pub(super) fn renew_copy_guard(&mut self) {
         self.copy_guard_renewed_at = Instant::now();
         let (folder, store) = (self.folder.clone(), self.store);
@@ -172,7 +174,8 @@ impl Writer {
         });
     }
 
-    /// The oldest segment that may hold a live entry. The group being written is not in the index yet, so its segment counts too.
+    /// Returns the oldest segment that may hold a live entry. The current write group is not indexed yet, so its first segment counts as
+    /// needed.
     pub(super) fn oldest_needed(&self) -> u64 {
         let segments = lock(&self.segments);
         let oldest =
@@ -180,8 +183,8 @@ impl Writer {
         oldest.map_or(self.group_began_in, |oldest| oldest.min(self.group_began_in))
     }
 
-    /// After a compaction, removes the segments without live entries. First records the oldest segment still needed, so that a missing
-    /// one is noticed.
+    /// Removes the segments without live entries after a compaction. First records the oldest needed segment durably, so that recovery
+    /// detects a missing segment.
     pub(crate) fn free_compacted(&mut self) -> Result<(), StorageError> {
         if !self.has_compacted || !self.catch_up()? {
             return Ok(());
@@ -203,22 +206,22 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the segments before this one in the background, strictly oldest first: a younger one may hold the truncation or overwrite
-    /// that keeps an older one's entries from coming back.
+    /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A newer segment may hold the truncation or
+    /// overwrite that keeps an older segment's entries from reappearing.
     fn remove_before(&self, oldest_needed: u64) {
         let (folder, segments, recycled) =
             (self.folder.clone(), self.segments.clone(), self.recycled.clone());
-        // Busy groups compact together, which frees all segments at once. A file that is not kept has to be filled with zeros again.
+        // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
         let kept_max =
             KEPT_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
                 let seq = segment.header.seq;
-                // No entry here is live, so there are no new readers, and an earlier one holds a reference to the segment.
+                // The segment has no live entries, so no new reader can appear. An existing reader holds a reference to the segment.
                 let is_unread = Arc::strong_count(&segment) == 2;
                 let file = match segment.file(&*folder) {
-                    // An interrupted attempt has already removed the name.
+                    // An interrupted attempt has already unlinked the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                     opened => opened.map(Some),
                 };
@@ -226,8 +229,7 @@ impl Writer {
                     if let Some(file) = file.clone().filter(|_| !is_unread) {
                         segment.outlive_name(file);
                     }
-                    // Each removal is durable before the next, so that a crash cannot bring back an older segment without the younger
-                    // one.
+                    // Each removal is durable before the next, so that a crash cannot restore an older segment without the newer segment.
                     recycled.dispose(seq, file.as_deref().filter(|_| is_unread), kept_max)
                 });
                 match removed {

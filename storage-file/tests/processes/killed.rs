@@ -1,4 +1,4 @@
-//! `kill -9` under load, and syncs and reads that fail, again and again on one folder.
+//! Tests repeated `kill -9` under load, failed syncs and failed reads, on one real directory.
 
 use std::io::BufRead;
 
@@ -47,7 +47,7 @@ fn a_log_that_cannot_be_read_is_refused_and_left_as_it_is() {
     let (mut child, mut output) = start(folder.path(), None);
     let (acked, _) = listen(&mut output, 200);
     kill(&mut child);
-    // Some reads belong to small files without which a start can do; at the latest those of the segments count.
+    // A start tolerates failed reads of some small files, but not of segments.
     let mut refused = 0;
     for at in 1..=12 {
         let (mut child, mut output) = start(folder.path(), Some(Failing::Reads(at)));
@@ -56,7 +56,7 @@ fn a_log_that_cannot_be_read_is_refused_and_left_as_it_is() {
             assert!(failed.contains("cannot"), "{failed}");
             refused += 1;
         }
-        // It may have been killed or have ended by itself.
+        // The process may have exited already.
         let _ = child.kill();
         child.wait().unwrap();
     }

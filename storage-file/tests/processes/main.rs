@@ -1,4 +1,4 @@
-//! The store in processes of its own, on the real file system: killed under load, with a disk that fails; and the tool.
+//! Tests with child processes on the real file system: kills under load, injected I/O errors, and the tool `quorate-log`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

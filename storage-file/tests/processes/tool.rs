@@ -1,4 +1,4 @@
-//! `quorate-log`, as it is run.
+//! End-to-end tests of the program `quorate-log`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -20,20 +20,21 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Has the tool refuse a log, and returns what is said.
+/// Runs the tool, asserts that it rejects the log with exit code 1, and returns its standard error.
 fn refusal(arguments: &[&str], folder: &Path) -> String {
     let refused = run(arguments, folder);
     assert_eq!(refused.status.code(), Some(1), "{}", text(&refused.stdout));
     text(&refused.stderr)
 }
 
-/// Verifies a log that is sound, and returns what is said.
+/// Runs `verify`, asserts success, and returns the standard output.
 pub(crate) fn verify(folder: &Path) -> String {
     let output = run(&["verify"], folder);
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout)
 }
 
+/// Returns a directory with the log of a killed writer, and the number of entries in the log.
 fn written() -> (tempfile::TempDir, u64) {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut output) = start(folder.path(), None);
@@ -62,7 +63,7 @@ fn a_sound_log_is_verified_shown_and_exported() {
     assert!(in_words.contains("    put 1 1 commands") && in_words.contains("    hard state"), "{in_words}");
 }
 
-/// All that is in a folder, itself included: the times of the last change, and what the files hold.
+/// Returns path, modification time and content of `path` and everything below it.
 fn contents(path: &Path) -> Vec<(PathBuf, SystemTime, Vec<u8>)> {
     let changed = std::fs::metadata(path).unwrap().modified().unwrap();
     if path.is_file() {
@@ -104,7 +105,7 @@ fn a_reader_that_has_enough_ends_it_quietly() {
     }
 }
 
-/// That of the corpus was cut off in the middle of its last batch.
+/// The log `corpus/torn` ends in the middle of its last batch.
 #[test]
 fn a_log_that_ends_with_half_a_batch_is_clean_and_the_half_is_reported() {
     let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/torn");
@@ -142,19 +143,19 @@ fn flip_a_bit(path: &Path, at: usize) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// The error of a node that starts with this folder.
+/// Returns the error of a node that starts in `folder`.
 fn refusal_of_a_start(folder: &Path) -> String {
     open_at(folder, OPTIONS).unwrap_err().to_string()
 }
 
-/// The tool refuses what a start refuses, in the same words, and these are among them.
+/// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
 fn is_refused_alike(folder: &Path, words: &str) {
     let said = refusal(&["verify"], folder);
     assert!(said.contains(words), "{said}");
     assert_eq!(said, format!("quorate-log: {}\n", refusal_of_a_start(folder)));
 }
 
-/// Changes the version in a file with a checksum, such as `IDENTITY` or a segment.
+/// Applies `change` to the version field of each header at the offsets `headers`, and fixes the checksum over its first `covered` bytes.
 fn change_version(path: &Path, headers: &[usize], covered: usize, change: impl Fn(&mut [u8])) {
     let mut bytes = std::fs::read(path).unwrap();
     for at in headers {
@@ -242,14 +243,15 @@ fn what_is_shown_of_a_damaged_log_ends_with_where_and_why() {
         let said = refusal(options, folder.path());
         assert_eq!(said, format!("quorate-log: {}\n", refusal_of_a_start(folder.path())));
     }
-    // The entries after the damage are shown all the same.
+    // The segments after the damage are still shown.
     let shown = text(&run(&["inspect", "--batches"], folder.path()).stdout);
     let stops = shown.find("  stops here: ").expect("a line at the place");
     assert!(shown[stops..].contains("0000000000000002.wal is damaged at byte"), "{shown}");
     assert!(shown[stops..].contains("segment 3: "), "{shown}");
 }
 
-/// What was spoilt in memory was written faithfully, and a start goes by that where entries are small.
+/// An entry that was corrupted in memory is written under a valid joint checksum, and recovery checks only that checksum for small
+/// entries.
 #[test]
 fn an_entry_that_is_not_what_was_proposed_is_found() {
     let folder = tempfile::tempdir().unwrap();
@@ -262,6 +264,7 @@ fn an_entry_that_is_not_what_was_proposed_is_found() {
     assert!(said.contains("entry 3 (of 1 to 3): checksum "), "{said}");
 }
 
+/// Runs the tool, asserts success, and parses each output line as JSON.
 fn lines_of(arguments: &[&str], folder: &Path) -> Vec<Value> {
     let output = run(arguments, folder);
     assert!(output.status.success(), "{}", text(&output.stderr));
@@ -281,7 +284,7 @@ fn the_groups_of_a_host_are_verified_together_and_shown_one_by_one() {
     host.write(8, [Op::SnapshotMark(mark(20))].into_iter().collect());
     let store = host.restart(8).store;
     drop(host);
-    // The next start joins all batches into one.
+    // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
         let said = verify(folder.path());
         assert!(said.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{said}");

@@ -1,4 +1,4 @@
-//! A process that writes and says what was acknowledged: this test binary, started again.
+//! A child process that writes to a log and prints what was acknowledged. The child is this test binary.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -22,16 +22,16 @@ pub(crate) fn entry(index: u64) -> Entry {
     harness::entry(index, 1, index as usize % 900)
 }
 
-/// What fails in a process, from the n-th on.
+/// Operations that fail in the child process, from the n-th operation on.
 #[derive(Clone, Copy)]
 pub(crate) enum Failing {
-    /// Syncs, counted from the moment when the log is open.
+    /// Syncs, counted from when the log is open.
     Syncs(u64),
-    /// Reads, counted from the beginning.
+    /// Reads, counted from the start of the process.
     Reads(u64),
 }
 
-/// Starts a process that writes to that folder until it is killed, or until something fails.
+/// Spawns a child that writes to `folder` until it is killed or an operation fails.
 pub(crate) fn start(folder: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["writer::write_until_the_end", "--exact", "--nocapture"]).env(FOLDER, folder);
@@ -45,13 +45,13 @@ pub(crate) fn start(folder: &Path, failing: Option<Failing>) -> (Child, BufReade
     (child, output)
 }
 
-/// Kills a process at once.
+/// Kills the child and waits for it to exit.
 pub(crate) fn kill(child: &mut Child) {
     child.kill().unwrap();
     child.wait().unwrap();
 }
 
-/// The entries that the process said were acknowledged: the last of them; and what it said at its end.
+/// Reads up to `lines_max` lines of the child's output. Returns the last acknowledged index, and the failure line if there is one.
 pub(crate) fn listen(output: &mut impl BufRead, lines_max: usize) -> (u64, Option<String>) {
     let mut acked = 0;
     for line in output.lines().map_while(Result::ok).filter(|line| line.contains(':')).take(lines_max) {
@@ -64,7 +64,7 @@ pub(crate) fn listen(output: &mut impl BufRead, lines_max: usize) -> (u64, Optio
     (acked, None)
 }
 
-/// Opens the folder, and checks that entries are there from the first on, each as it was written. Returns how many.
+/// Opens the log, asserts that it holds the expected entries from index 1 on, and returns their number.
 pub(crate) fn entries_in(folder: &Path) -> u64 {
     let (log, recovered) = open_at(folder, OPTIONS).unwrap();
     let last = recovered.outline.last();
@@ -78,7 +78,7 @@ pub(crate) fn entries_in(folder: &Path) -> u64 {
     last.0
 }
 
-/// Does nothing unless it was started by [`start`].
+/// Entry point of the child process. Does nothing unless it was spawned by [`start`].
 #[test]
 fn write_until_the_end() {
     let Ok(folder) = std::env::var(FOLDER) else { return };
@@ -87,7 +87,7 @@ fn write_until_the_end() {
     let mut out = std::io::stdout();
     let fails = std::env::var(FAILS_AT).unwrap_or_default();
     let number = |kind| fails.strip_prefix(kind).map(|number| number.parse::<u64>().unwrap());
-    // And all that come after: one may hit a file that is only made ready.
+    // Fail the following operations too: a single failure may only hit a spare that is being preallocated.
     let fail = |operation, at| {
         (at..at + 1000).for_each(|nth| plan.fail(operation, nth, Failure::Error(std::io::ErrorKind::Other)));
     };

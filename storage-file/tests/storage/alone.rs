@@ -1,4 +1,4 @@
-//! A writer that waits for each batch in its own thread, beside a log that has a thread as well.
+//! Tests of `FileLog::submit_and_wait`, which writes on the caller's thread, with and without a writer thread.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
             let mut seq = WriteSeq(0);
             for (number, batch) in batches.iter().enumerate() {
                 seq.0 += 1;
-                // Every third one; the others go with it, or by the log's thread before.
+                // Wait for every third batch. The other batches are written with it, or earlier by the writer thread.
                 if number % 3 == 2 {
                     log.submit_and_wait(seq, batch.clone()).unwrap();
                 } else {
@@ -59,7 +59,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
     for options in [INLINE, THREADED] {
         let (_, plan, mut log) = new_faulty_log(3, options);
         log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
-        // A background thread may sync the next segment first.
+        // Fail many syncs, because a background thread may sync the next segment first.
         (1..100).for_each(|nth| plan.fail(Operation::Sync, nth, Failure::Error(ErrorKind::Other)));
         let failed = log.submit_and_wait(WriteSeq(2), put([entry(2, 1, 50)]));
         assert!(matches!(failed, Err(StorageError::Io { .. })), "{failed:?}");
@@ -69,7 +69,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
             assert!(matches!(refused, Err(StorageError::Poisoned)), "{refused:?}");
         }
         drop(log);
-        // With threads the next segment may still be prepared.
+        // With threads, preallocation of the next segment may still be writing.
         assert!(!options.inline || plan.count(Operation::Write) == writes);
     }
 }
@@ -95,14 +95,14 @@ fn the_logs_thread_marks_the_end_although_it_slept_while_others_wrote() {
     let path = segment(2);
     for seq in 1..=2 {
         log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 40)])).unwrap();
-        // Each write is one batch, with another that fills up its sector, and its mark two.
+        // Each write yields 4 batches: the data, the sector padding, and 2 for the end marker.
         let batches = || disk.bytes(&path).unwrap().windows(4).filter(|bytes| bytes == b"QBAT").count();
         let marked = (0..2000).any(|_| {
             std::thread::sleep(Duration::from_millis(5));
             batches() as u64 == 4 * seq
         });
         assert!(marked, "write {seq}: {} batches", batches());
-        // From now on the thread sleeps until it gets work.
+        // Let the writer thread go to sleep without a deadline.
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -1,4 +1,4 @@
-//! Logs on file systems that cannot replace a file safely, such as FAT: a start continues in the last segment if its end is clean.
+//! Tests on file systems that cannot replace a file safely, such as FAT. A start continues in the last segment unless its tail is torn.
 
 use consensus_api::{Batch, StorageError};
 use quorate_storage_file::FileLogOptions;
@@ -9,9 +9,10 @@ use crate::crashes::{Seen, live_with};
 use crate::fuzz::seal;
 use crate::harness::*;
 
-/// With room for several starts.
+/// Returns a configuration whose segments have space for several starts.
 const OPTIONS: FileLogOptions = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
 
+/// Returns a simulated disk that behaves like FAT.
 fn fat(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
     disk.set_volume(Volume::renumbering());
@@ -34,7 +35,7 @@ fn starts_do_not_add_up_to_files_there_either() {
             _ => disk.crash(),
         }
     }
-    // The first one is only a header, and a spare is ready.
+    // The count includes segment 1, which has only a header, and a spare.
     let segments = segments(&disk);
     assert!(segments.len() <= 5, "{segments:?}");
 }
@@ -63,7 +64,7 @@ fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
     assert!(continued > 500, "{continued}");
 }
 
-/// A log that was closed, continued, and killed: all in one segment.
+/// Returns a log that was closed twice, resumed in the same segment and then killed, and the batches written to it.
 fn continued() -> (SimulatedDisk, Vec<Batch>) {
     let disk = fat(2);
     let mut batches = Vec::new();
@@ -93,7 +94,7 @@ fn damage_to_a_continued_segment_is_refused_or_reported() {
         copy.damage(segment(2), |bytes| bytes[at..at + len].iter_mut().for_each(|byte| *byte = !*byte));
         match open(&copy, OPTIONS) {
             Ok((log, recovered)) => {
-                // Nothing on disk covers the last batch of a killed process.
+                // No end marker confirms the last batch of a killed process.
                 let found = check(&log, &recovered, &batches, batches.len() - 1).unwrap();
                 assert!(found == batches.len() || !recovered.notes.is_empty(), "{at}: cut without a word");
                 cut += usize::from(found < batches.len());
@@ -105,7 +106,7 @@ fn damage_to_a_continued_segment_is_refused_or_reported() {
     assert!(refused > 100 && cut > 10, "{refused} refused, {cut} cut");
 }
 
-/// A program of that version would misread newer batches there.
+/// A program of the older version would misread newer batches in that segment.
 #[test]
 fn a_segment_of_an_older_version_is_not_continued() {
     let (disk, _) = continued();

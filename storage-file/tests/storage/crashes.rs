@@ -1,4 +1,4 @@
-//! The power fails at every single operation, and any part of what was not synced is lost.
+//! Tests a power failure at every single disk operation. Each failure loses a random part of the unsynced data.
 
 use std::task::Poll;
 
@@ -8,21 +8,22 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// What the incarnations of one log have shown.
+/// Observations across the incarnations of one log.
 #[derive(Default, Debug)]
 pub(crate) struct Seen {
-    /// How many batches are acknowledged.
+    /// Number of acknowledged batches.
     pub(crate) acked: usize,
-    /// Whether a file waited for its next use.
+    /// True if a recycled segment file existed at some point.
     pub(crate) recycled: bool,
 }
 
-/// Opens and writes in groups, until done or the power fails. A log that was not damaged is never refused.
+/// Runs one incarnation: opens the log and writes the remaining batches until all are durable or the disk fails. Panics if the log is
+/// rejected as damaged.
 pub(crate) fn live(disk: &SimulatedDisk, batches: &[Batch], seen: &mut Seen, dice: &mut Prng) {
     live_with(INLINE, disk, batches, seen, dice);
 }
 
-/// As [`live`], with these options.
+/// Runs one incarnation like [`run_incarnation`], with `config`.
 pub(crate) fn live_with(
     options: FileLogOptions,
     disk: &SimulatedDisk,
@@ -35,11 +36,11 @@ pub(crate) fn live_with(
         Err(error @ StorageError::Corrupt { .. }) => panic!("{error} {:?}", disk.names(FOLDER)),
         Err(_) => return,
     };
-    // The engine has seen the recovered entries: from here on they must stay.
+    // The engine has now seen the recovered batches, so they count as acknowledged.
     seen.acked = check(&log, &recovered, batches, seen.acked).unwrap_or(seen.acked);
     let mut next = seen.acked;
     while next < batches.len() {
-        // Now and then a group that goes over several segments.
+        // Sometimes submit a write group that spans several segments.
         let most = if dice.below(4) == 0 { 40 } else { 4 };
         for _ in 0..=dice.below(most) {
             let Some(batch) = batches.get(next) else { break };
@@ -69,7 +70,7 @@ fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_wa
             power_fails_in(&disk, power_off_at);
             live(&disk, &batches, &mut seen, &mut dice);
             let finished = disk.counts().operations < power_off_at;
-            // Crash again, now while recovering: the next recovery must find what one recovery accepted.
+            // Crash again during recovery. The next recovery must find everything that an earlier recovery accepted.
             disk.crash();
             power_fails_in(&disk, 1 + dice.below(30));
             live(&disk, &batches, &mut seen, &mut dice);
@@ -82,8 +83,8 @@ fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_wa
     }
 }
 
-/// A killed process leaves bytes and names that are readable but not on disk. What a start concludes from them must not
-/// vanish afterwards.
+/// A killed process leaves bytes and names that are readable but not durable. State that a start recovers from them must survive a later
+/// power failure.
 #[test]
 #[ignore = "takes long"]
 fn whatever_operation_the_process_is_killed_at_what_the_next_one_believes_outlives_the_power() {

@@ -1,5 +1,5 @@
-//! Torn is not damaged: whatever happens to acknowledged data is refused by name, and nothing is changed; or it did no
-//! harm and everything is there. Never is a part of it missing in silence.
+//! Tests damage to acknowledged data. Either the log is rejected with the file's name and left unchanged, or all data is intact. Data is
+//! never lost silently.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// A log of some segments, closed in good order.
+/// Returns a cleanly closed log of several segments, and the batches written to it.
 fn written() -> (SimulatedDisk, Vec<Batch>) {
     let batches = batches(11, 40);
     let (disk, mut log) = new_log(11, INLINE);
@@ -24,12 +24,13 @@ fn files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.map(|path| (path.clone(), disk.bytes(path).unwrap())).collect()
 }
 
+/// Outcome of opening a damaged log.
 enum Found {
     Everything,
     Refused { file: PathBuf, offset: u64 },
 }
 
-/// Opens a damaged copy: everything is there, or it is refused and nothing was changed.
+/// Forks the disk, damages `file` with `how`, and opens the log with [`open_copy`].
 fn open_damaged(
     disk: &SimulatedDisk,
     batches: &[Batch],
@@ -41,6 +42,7 @@ fn open_damaged(
     open_copy(&copy, batches)
 }
 
+/// Opens the log, and asserts that it either holds all `batches` or is rejected without changes.
 fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Found {
     let before = files(copy);
     match open(copy, INLINE) {
@@ -57,7 +59,7 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Found {
     }
 }
 
-/// The places to try: every byte, but only some of a run of equal ones, which is filling.
+/// Returns the offsets to damage: every byte, but only a sample within runs of equal bytes, which are padding.
 fn places(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
     (0..bytes.len()).filter(|at| *at == 0 || bytes[*at] != bytes[at - 1] || at % 61 == 0)
 }
@@ -137,7 +139,7 @@ fn damage_names_the_entries_it_hit() {
     }
     drop(log);
     let path = segment(2);
-    // Within the body of entry 5: its neighbours can still be recognised.
+    // Damage the body of entry 5, so that its neighbours can still be identified.
     let bytes = disk.bytes(&path).unwrap();
     let body = entry(5, 1, 40).body;
     let at = bytes.windows(body.len()).position(|window| window == &body[..]).unwrap();
@@ -169,7 +171,7 @@ fn a_reader_refuses_what_was_damaged_under_it() {
     assert_eq!(read_all(&log).unwrap().len(), 3);
 }
 
-/// The one uncertain case: no mark on disk confirms yet that the last group was synced.
+/// Covers the only ambiguous case: no end marker confirms yet that the last write was synced.
 #[test]
 fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its_end() {
     for marked in [false, true] {
@@ -177,7 +179,7 @@ fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its
         write_entries(&mut log, 1..=1, 40);
         let path = segment(2);
         if marked {
-            // The spare is prepared meanwhile, so that counting writes would not do.
+            // Watch the segment's content. Counting writes would not work, because the spare is preallocated at the same time.
             let written = |bytes: Vec<u8>| bytes.iter().rposition(|byte| *byte != 0);
             let end = written(disk.bytes(&path).unwrap());
             for _ in 0..1000 {

@@ -1,4 +1,4 @@
-//! What is acknowledged is on disk, at one sync per group.
+//! Tests that acknowledged batches are durable, and that a write group costs one sync.
 
 use crate::harness::*;
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
@@ -60,7 +60,7 @@ fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share
 fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
     let options = FileLogOptions { segment_bytes: 64 << 20, ..INLINE };
     let (disk, mut log) = new_log(9, options);
-    // The first segment of a start is a short one.
+    // Get past the short first segment that follows a start.
     for seq in 1..=2 {
         write(&mut log, seq, put([entry(seq, 1, 1 << 20)]));
     }
@@ -71,8 +71,8 @@ fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
     assert_eq!(durable(&mut log).unwrap(), WriteSeq(9));
     let after = disk.counts();
     let (writes, syncs) = (after.writes - before.writes, after.syncs - before.syncs);
-    // Two batches at a time, and the last alone. The next segment is filled meanwhile, by a mebibyte at most, so that it is
-    // ready when three quarters of this one are written.
+    // Expect 4 log writes: 2 batches each, and the last batch alone. Meanwhile the next segment is zero-filled in chunks of at most 1
+    // MiB, so that it is ready when the current segment is 3/4 full.
     let filled = 7 * 3 * 4 / 3;
     assert!((4 + filled..=4 + filled + 4).contains(&writes), "{writes}");
     assert_eq!(syncs, writes);
@@ -91,7 +91,7 @@ fn an_empty_batch_is_acknowledged_without_touching_the_disk() {
     assert_eq!(disk.counts(), before);
 }
 
-/// Writes, crashes and reopens. Returns whether everything acknowledged was still there.
+/// Writes with `faults`, crashes and reopens. Returns whether all acknowledged batches survived.
 fn survives_a_crash(faults: Faults, seed: u64) -> bool {
     let batches = batches(seed, 40);
     let (disk, _) = new_log(seed, INLINE);
@@ -143,11 +143,11 @@ fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
                 drop(log);
                 assert_eq!(disk.counts(), before, "nothing is tried again");
             } else {
-                // It hit the removal of a segment, which is tried again later.
+                // The fault hit the removal of a segment, which is retried later.
                 drop(log);
             }
-            // Whether the machine fails now or only later: acknowledged entries are there, and recovered ones stay,
-            // although the failed sync has left pages that the system considers clean.
+            // Whether the power fails now or later, acknowledged and recovered entries must survive, although the failed sync left pages
+            // that the kernel considers clean.
             if crashes {
                 disk.crash();
             } else {

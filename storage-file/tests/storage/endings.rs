@@ -1,4 +1,4 @@
-//! Threads that panic: the node gets an error, no request waits for ever, and the folder is unlocked.
+//! Tests panics in the storage threads: the caller gets an error, no request waits forever, and the directory is unlocked.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use quorate_storage_file::{FileLog, FileLogOptions};
 use crate::harness::*;
 use crate::snapshots;
 
-/// A log on a disk whose driver panics while `breaks` is set, at that operation on a file whose name ends so.
+/// Opens a log with one entry. While the returned flag is set, the operation `at` panics on files whose name ends with `suffix`.
 fn breaking(
     disk: &SimulatedDisk,
     options: FileLogOptions,
@@ -33,6 +33,7 @@ fn breaking(
     (log, breaks)
 }
 
+/// Asserts that `result` is an error with the injected panic's message.
 fn names_the_cause<T>(result: Result<T, StorageError>) {
     let told = result.err().expect("it cannot succeed").to_string();
     assert!(told.contains("the driver has a bug"), "{told}");
@@ -49,7 +50,7 @@ fn a_panic_while_the_log_is_written_ends_it_with_the_cause() {
         assert!(matches!(log.submit(WriteSeq(3), put([entry(3, 1, 50)])), Err(StorageError::Poisoned)));
         breaks.store(false, Ordering::SeqCst);
         drop(log);
-        // The lock is free, and what was acknowledged is there.
+        // The lock is released, and the acknowledged entry is intact.
         assert!(open(&disk, INLINE).unwrap().1.outline.last() >= Index(1));
     }
 }
@@ -85,7 +86,7 @@ fn a_panic_while_a_snapshot_is_written_is_reported_and_the_next_one_is_written()
     assert!(snapshots::latest(&log).unwrap().is_some());
 }
 
-/// The thread that prepares segments is needed though no request waits for it: without it the log would stop at the end of a segment.
+/// No request waits for the preallocation thread, but without that thread the log would stall at the end of a segment.
 #[test]
 fn a_panic_in_the_background_ends_the_log_with_the_cause() {
     let disk = SimulatedDisk::new(45);
@@ -103,7 +104,7 @@ fn a_panic_in_the_background_ends_the_log_with_the_cause() {
     names_the_cause(durable(&mut log));
 }
 
-/// A file of many GB takes a while to go, and a runtime has other things to do.
+/// Removing a file of many GB is slow, and must not block the runtime.
 #[test]
 fn who_gives_up_a_snapshot_does_not_wait_until_its_file_is_removed() {
     let disk = SimulatedDisk::new(46);
@@ -118,7 +119,7 @@ fn who_gives_up_a_snapshot_does_not_wait_until_its_file_is_removed() {
     let mut writer = block_on(log.snapshots().begin(&snapshots::mark(1))).unwrap();
     block_on(writer.append(Bytes::from_static(b"some of it"))).unwrap();
     drop(writer);
-    // It waits for what is still to be done.
+    // Dropping the log waits for the background jobs.
     drop(log);
     let removed_by = removed_by.lock().unwrap().clone();
     assert!(removed_by.len() == 1 && removed_by[0] != thread::current().id(), "{removed_by:?}");

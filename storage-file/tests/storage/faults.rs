@@ -1,5 +1,5 @@
-//! Every kind of failure at every operation: what was acknowledged is there afterwards, nothing is acknowledged after a
-//! failure, and a failed read is an error, never a wrong answer.
+//! Tests every kind of I/O error at every operation. Acknowledged batches survive, nothing is acknowledged after a failure, and a failed
+//! read never returns wrong data.
 
 use std::io::ErrorKind;
 use std::task::Poll;
@@ -10,7 +10,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// The log continues in its present segment, and takes the next one once files and folders can be opened again.
+/// The log continues in its current segment, and rotates once files and directories can be opened again.
 #[test]
 fn too_many_open_files_stop_nothing() {
     const TOO_MANY: Failure = Failure::Code(24);
@@ -30,8 +30,7 @@ fn too_many_open_files_stop_nothing() {
     }
 }
 
-/// Lets the n-th operation of a kind fail, for every n, and has the process or the power fail afterwards. Returns how
-/// often the log failed.
+/// For every n, fails the n-th `operation` and then crashes or kills the process. Returns the number of runs in which the log failed.
 fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) -> u64 {
     let batches = batches(21, 60);
     let mut failed = 0;
@@ -73,7 +72,7 @@ fn a_failed_write_sync_or_name_at_any_place_loses_nothing_that_was_acknowledged(
         for (operation, failure, least) in [
             (Operation::Write, Failure::Error(ErrorKind::Other), 30),
             (Operation::Write, Failure::ShortWrite(ErrorKind::Other), 30),
-            // That is waited out, unless it comes while the log is opened.
+            // A write to a full disk is retried, except while the log is being opened.
             (Operation::Write, Failure::ShortWrite(ErrorKind::StorageFull), 1),
             (Operation::Sync, Failure::Error(ErrorKind::Other), 30),
             (Operation::Sync, Failure::Error(ErrorKind::StorageFull), 20),
@@ -124,7 +123,7 @@ fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
                 Ok((log, recovered)) => {
                     match check(&log, &recovered, &batches, acked) {
                         Ok(found) => assert_eq!(found, batches.len()),
-                        // It hit the reading of entries: refused as well.
+                        // The flip hit the read of entries, which must fail too.
                         Err(error) => assert!(error.contains("is damaged at byte"), "{error}"),
                     }
                 }

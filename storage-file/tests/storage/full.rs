@@ -1,4 +1,4 @@
-//! A full disk is no failure: what is submitted waits, in order, until there is room; what must get through does.
+//! Tests a full disk: submitted batches wait in order until there is space, and votes and compactions still get through.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -17,13 +17,13 @@ fn one_entry(index: u64) -> Batch {
     put([entry(index, 1, 500)])
 }
 
-/// Submits a batch. Returns whether it is durable at once.
+/// Submits a batch. Returns whether the first poll reports it durable.
 fn submit(log: &mut FileLog, seq: u64, batch: Batch) -> bool {
     log.submit(WriteSeq(seq), batch).unwrap();
     poll(log).map(|durable| assert_eq!(durable.unwrap(), WriteSeq(seq))).is_ready()
 }
 
-/// Submits entries until one is not durable at once. Returns how many are.
+/// Submits entries from the index `from` until an entry has to wait. Returns the last durable index.
 fn fill(log: &mut FileLog, from: u64) -> u64 {
     for index in from.. {
         if !submit(log, index, one_entry(index)) {
@@ -53,8 +53,8 @@ fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
     assert_eq!(read_all(&log).unwrap().len() as u64, durable + 2);
 }
 
-/// It is reported while there is still a segment to write to, so a node that stops proposing is never stuck. Long segments are filled by
-/// pieces, along with the log: there the next one is half filled.
+/// A full disk is reported while the current segment still has space, so a node that stops proposing is never stuck. At scale 1024 the
+/// next segment is preallocated gradually, and is half filled when the disk fills up.
 #[test]
 #[ignore = "takes long"]
 fn a_full_disk_is_reported_early_enough_for_votes_and_compactions() {
@@ -63,7 +63,7 @@ fn a_full_disk_is_reported_early_enough_for_votes_and_compactions() {
 
 fn full_disk_is_reported_early_enough(scale: usize) {
     let one_entry = |index| put([entry(index, 1, 500 * scale)]);
-    // An eighth of a segment is kept, of which filling up a sector may take half a KiB.
+    // An eighth of a segment is reserved. Sector padding may take 512 bytes of the reserve.
     let options = FileLogOptions { segment_bytes: 16 * 1024 * scale as u64, ..INLINE };
     let (disk, plan, mut log) = new_faulty_log(2, options);
     plan.set_room(Some(80_000 * scale as u64));
@@ -80,7 +80,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
     for round in 0..10 {
         assert!(submit(&mut log, last + 1 + round, Batch::from_iter([hard_state(round)])), "{round}");
     }
-    // What a compaction frees is used again, though the disk itself has no room.
+    // The segments that a compaction frees are recycled, although the disk has no free space.
     plan.set_room(Some(0));
     assert!(submit(&mut log, last + 20, Batch::from_iter([compact(last - 1, 1)])));
     for more in 1..8 {
@@ -93,7 +93,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
     assert_eq!(recovered.outline.hard_state.as_deref(), Some(&9_u64.to_le_bytes()[..]));
 }
 
-/// What the next segment has taken so far goes to the one in use, which has more need of it.
+/// The partly preallocated spare is deleted, so that the current segment can be extended.
 #[test]
 fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
     let (_, plan, mut log) = new_faulty_log(6, FileLogOptions { segment_bytes: 16 << 20, ..INLINE });
@@ -104,7 +104,7 @@ fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
     assert!(poll(&mut log).is_ready());
 }
 
-/// A node that refuses proposals while the disk is full writes nothing, but still learns that there is space again.
+/// A node that rejects proposals on a full disk writes nothing, but must still learn that space is available again.
 #[test]
 fn free_space_is_reported_though_nothing_is_written() {
     for votes in 0..12 {
@@ -120,7 +120,7 @@ fn free_space_is_reported_though_nothing_is_written() {
             log.submit(WriteSeq(last + vote), [hard_state(vote)].into_iter().collect()).unwrap();
             std::thread::sleep(Duration::from_millis(1));
         }
-        // Long enough for the log's thread to try to mark its end.
+        // Give the writer thread time to attempt an end marker.
         std::thread::sleep(Duration::from_millis(50));
         plan.set_room(None);
         let is_told = (0..1000).any(|_| {
@@ -184,8 +184,7 @@ fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix()
     }
 }
 
-/// btrfs writes nothing in place, so it needs new room also for what is there already. A write that finds none leaves nothing in
-/// doubt: the same bytes go to the same place later.
+/// btrfs is copy-on-write, so even an overwrite needs free space. Retrying such a write is safe: the same bytes go to the same offset.
 #[test]
 fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
     let batches: Vec<Batch> = (1..=40).map(one_entry).collect();
@@ -217,8 +216,8 @@ fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
     }
 }
 
-/// Its segment must grow, for which files that wait for their next use are of no help; and the next segment is ready, so that no write
-/// needs space for that.
+/// The segment must be extended, for which recycled files cannot be reused. The next segment is ready, so no preallocation would notice
+/// the free space.
 #[test]
 fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
     for options in [THREADED, INLINE] {
@@ -227,7 +226,7 @@ fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
         write(&mut log, 61, [compact(60, 1)].into_iter().collect());
         plan.set_room(Some(0));
         assert!(!submit(&mut log, 62, put([entry(61, 1, 100_000)])));
-        // Long enough for the log's thread to find out, and to mark its end.
+        // Give the writer thread time to hit the full disk and to write an end marker.
         std::thread::sleep(Duration::from_millis(200));
         plan.set_room(None);
         let mut told = None;
@@ -244,7 +243,7 @@ fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
     }
 }
 
-/// A file system in memory of 2 MiB, if this process may mount one.
+/// A mounted tmpfs of 2 MiB. Mounting needs privileges.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
@@ -268,7 +267,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Whether what was submitted is durable; `false` if it waits for room instead.
+/// Waits until the submitted batch is durable. Returns `false` if the batch is waiting for disk space.
 fn durable_or_full(log: &mut FileLog) -> bool {
     const SETTLED: usize = 400;
     let mut without_room = 0;
@@ -298,8 +297,8 @@ fn a_real_disk_that_is_full_is_waited_out() {
     }
     assert!(Path::new(&ballast).exists() && last > 100, "{last}");
     log.submit(WriteSeq(last + 1), [hard_state(7)].into_iter().collect()).unwrap();
-    // The next segment is made ready beside: an entry may come to its end before it is known that there will be none,
-    // and then waits for room, with all that comes behind it.
+    // Preallocation runs concurrently. An entry may reach the end of the segment before the full disk is reported, and then blocks all
+    // later batches.
     if !waits {
         assert_eq!(durable(&mut log).unwrap(), WriteSeq(last + 1), "votes get through");
     }

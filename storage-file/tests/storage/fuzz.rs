@@ -1,9 +1,9 @@
-//! Fuzzing of everything that reads bytes from a disk: the folders of the corpus, mutated by chance from a seed, so that
-//! every run is the same. Any build does, no other compiler is needed.
+//! Fuzzes all code that decodes files. The log directories in `corpus/` are mutated deterministically from a seed. No special build or
+//! compiler is needed.
 //!
-//! A short run is part of the tests. A long one: `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-storage-file --test storage fuzz
-//! -- --include-ignored --nocapture`. A failure prints the number of the run: with `QUORATE_FUZZ_FROM=<number>` the next begins there.
-//! `QUORATE_WRITE_CORPUS=1` rewrites the corpus.
+//! The test suite includes a short run. For a long run:
+//! `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-storage-file --test storage fuzz -- --include-ignored --nocapture`. A
+//! failure prints the run's number, and `QUORATE_FUZZ_FROM=<number>` starts at that run. `QUORATE_WRITE_CORPUS=1` rewrites the corpus.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ use crate::harness::*;
 const SHORT_RUNS: u64 = 15_000;
 const SNAPSHOTS: &str = "snapshots";
 
-/// A folder of a log: its files, with the snapshots' among them.
+/// Content of a data directory by path, including the snapshots.
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 fn files(disk: &SimulatedDisk) -> Files {
@@ -31,7 +31,7 @@ fn files(disk: &SimulatedDisk) -> Files {
     let of_groups =
         snapshot_folders(disk).into_iter().map(|name| Path::new(FOLDER).join(SNAPSHOTS).join(name));
     let paths = paths.chain(of_groups.flat_map(of));
-    // These belong to a process, and to the place where the log was written.
+    // `LOCK` belongs to a process, and `PLACE` to the directory in which the log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
     paths.filter_map(|path| Some((path.clone(), disk.bytes(path)?))).collect()
 }
@@ -48,7 +48,7 @@ fn disk_with(files: &Files) -> SimulatedDisk {
     disk
 }
 
-/// A log with all there is in the format, of so many incarnations.
+/// Returns a disk with a log that was opened `incarnations` times and uses all features of the format.
 fn written(seed: u64, incarnations: usize) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
     crate::snapshots::write_incarnations(batches(seed, 12 * incarnations).chunks(12), || open(&disk, INLINE));
@@ -93,7 +93,7 @@ fn write_corpus(home: &Path) {
     }
 }
 
-/// The folders of the corpus, by name.
+/// Loads the log directories of the corpus, sorted by name.
 fn corpus() -> Vec<(String, Files)> {
     let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     if std::env::var("QUORATE_WRITE_CORPUS").is_ok() {
@@ -118,7 +118,7 @@ fn load(from: &Path, to: &Path) -> Files {
     files
 }
 
-/// One change at a random place, most often within the written bytes.
+/// Applies one random mutation, usually within the written part of the file.
 fn mutate(bytes: &mut Vec<u8>, dice: &mut Prng) {
     const WORTHWHILE: [u64; 8] = [0, 1, 0x7f, 0xffff, 0x7fff_ffff, u32::MAX as u64, u64::MAX - 1, u64::MAX];
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |at| at as u64 + 1);
@@ -147,19 +147,20 @@ fn mutate(bytes: &mut Vec<u8>, dice: &mut Prng) {
     }
 }
 
+/// Reads a little-endian `u32` at `at`, or returns 0 beyond the end of `bytes`.
 pub(crate) fn number(bytes: &[u8], at: usize) -> usize {
     bytes.get(at..at + 4).map_or(0, |four| u32::from_le_bytes(four.try_into().unwrap()) as usize)
 }
 
-/// Puts the checksum of these pieces there, and returns it.
+/// Writes the CRC32C of the concatenated `covered` slices at the offset `at`, and returns the CRC.
 pub(crate) fn put_crc(bytes: &mut [u8], at: usize, covered: &[&[u8]]) -> u32 {
     let checksum = crc32c(&covered.concat());
     bytes[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
     checksum
 }
 
-/// Makes the checksums of adjacent entries right again, as far as they go, whatever kind they say they are. Returns
-/// them.
+/// Recomputes the checksums of a run of entries as far as the run can be parsed, regardless of entry kind. Returns the concatenated
+/// checksums.
 fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
     let mut checksums = Vec::new();
     if payload.len() < 72 {
@@ -184,10 +185,10 @@ fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
     checksums
 }
 
-/// Makes the checksums of a segment right again, as far as batches can be delimited: so that what is behind them is
-/// reached. What is written is what `docs/log-format.md` says.
+/// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations reach the code behind the checksum
+/// checks. Follows `docs/log-format.md`.
 pub(crate) fn seal(bytes: &mut [u8]) {
-    // Anything else is a spare.
+    // Skip spares.
     if bytes.len() < 4096 || bytes[..4] != *b"QRMW" {
         return;
     }
@@ -233,15 +234,15 @@ pub(crate) fn seal(bytes: &mut [u8]) {
     }
 }
 
-/// What came of a log.
+/// Outcome of opening a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Came {
     Opened,
     Refused,
 }
 
-/// Opens a log as a node would, and reads all of it. A log that is refused is not changed, and one that is not is found
-/// the same by the next.
+/// Opens a log as a single node and reads all of it. Asserts that a rejected log is unchanged, and that an accepted log reopens with the
+/// same content.
 fn read(disk: &SimulatedDisk) -> Came {
     let before = files(disk);
     let (log, recovered) = match open(disk, INLINE) {
@@ -264,7 +265,8 @@ fn read(disk: &SimulatedDisk) -> Came {
     Came::Opened
 }
 
-/// As [`read`], as a host would. Every log can be removed, and the next has another id.
+/// Checks a log like [`read`], but as a host. Also asserts that every group's log can be removed, and that its successor gets another
+/// store ID.
 fn read_groups(disk: &SimulatedDisk) -> Came {
     let before = files(disk);
     let mut host = match Host::open_in(disk.folder(FOLDER), small()) {
@@ -288,7 +290,7 @@ fn read_groups(disk: &SimulatedDisk) -> Came {
     drop(host);
     let mut host = Host::on(disk);
     assert_eq!(contents(&mut host), found, "what was accepted once is accepted again");
-    // A copy forward may come upon damaged entries.
+    // Skip logs with damaged entries, which log cleaning might read.
     if found.iter().all(|(.., entries, _)| entries.is_some()) {
         for (group, store, ..) in found.into_iter().filter(|(group, ..)| *group != 0) {
             host.remove(group);
@@ -298,7 +300,7 @@ fn read_groups(disk: &SimulatedDisk) -> Came {
     Came::Opened
 }
 
-/// Reads a folder of the corpus as its owner would.
+/// Reads the corpus directory `name` as a host or as a single node, depending on which wrote it.
 fn read_as(name: &str, disk: &SimulatedDisk) -> Came {
     if name == "with-groups" { read_groups(disk) } else { read(disk) }
 }
@@ -323,7 +325,7 @@ fn no_mutation_of_the_corpus_does_harm() {
     let from = variable("QUORATE_FUZZ_FROM").unwrap_or(0);
     let (begin, mut run, mut opened) = (Instant::now(), from, 0_u64);
     while long.map_or(run - from < SHORT_RUNS, |long| begin.elapsed() < long) {
-        // So that a run is known by its number.
+        // Seed with the run number, so that the number reproduces the run.
         let mut dice = Prng(run);
         let which = dice.below(corpus.len() as u64) as usize;
         let disk = disks[which].fork(run);

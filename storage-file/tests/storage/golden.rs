@@ -1,8 +1,8 @@
-//! Data folders that earlier versions of this crate wrote, kept in `tests/golden`, are read as they were meant. If this
-//! fails, people's logs can no longer be opened.
+//! Tests that the data directories in `tests/golden`, written by earlier format versions, are still read correctly. A failure means that
+//! existing logs can no longer be opened.
 //!
-//! A folder for a new format version is written by `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`, that of
-//! a host with a name such as `v6-groups`.
+//! To add a directory for a new format version, run `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`. For a host, use
+//! a name such as `v6-groups`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn folder(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(version)
 }
 
-/// The content of a log, in a text form that does not depend on the types of the code.
+/// Formats a log's content as text that does not depend on the crate's types.
 fn description(outline: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> String {
     let mut text = String::new();
     let generation = |generation: Generation| format!("{}.{}", generation.round, generation.node.0);
@@ -35,6 +35,7 @@ fn description(outline: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> Stri
     text
 }
 
+/// Opens the log at `path` as a single node, and returns its [`description`].
 fn describe(path: &Path) -> String {
     let (log, recovered) = open_at(path, INLINE).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
@@ -43,7 +44,7 @@ fn describe(path: &Path) -> String {
     description(&recovered.outline, &entries, &snapshot.unwrap_or_default())
 }
 
-/// The same for each group of a host.
+/// Opens the log at `path` as a host, and returns the [`description`] of each group.
 fn describe_groups(path: &Path) -> String {
     let mut host = Host::at(path);
     assert_eq!(host.recovered.notes, Vec::<String>::new());
@@ -56,7 +57,7 @@ fn describe_groups(path: &Path) -> String {
     text
 }
 
-/// Two incarnations of a log, with all there is in the format.
+/// Writes a log in 2 incarnations that use all features of the format.
 fn write(path: &Path) {
     let mut batches = batches(77, 44);
     batches[30].push(hard_state(1234));
@@ -72,7 +73,7 @@ fn golden_folders_of_every_version_are_read_as_they_were_meant() {
         } else {
             write(&folder(&version));
         }
-        // These belong to the place where they were written.
+        // These files are specific to the directory in which they were written.
         ["LOCK", "PLACE"].iter().for_each(|name| std::fs::remove_file(folder(&version).join(name)).unwrap());
         let scratch = tempfile::tempdir().unwrap();
         copy_folder(&folder(&version), scratch.path());
@@ -83,7 +84,7 @@ fn golden_folders_of_every_version_are_read_as_they_were_meant() {
         let scratch = tempfile::tempdir().unwrap();
         copy_folder(&folder(version), scratch.path());
         let meant = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
-        // The first opening continues in the current format, the second one reads that.
+        // The first open continues the log in the current format, and the second open reads the result.
         for _ in 0..2 {
             assert_eq!(describe(scratch.path()), meant, "{version}");
         }
@@ -111,7 +112,7 @@ fn the_folder_of_a_single_node_of_every_version_opens_as_a_host_with_group_0() {
         let as_host = describe_groups(scratch.path());
         let store = open_at(scratch.path(), INLINE).unwrap().1.store;
         assert_eq!(as_host, format!("group 0, store {store}\n{meant}"), "{version}");
-        // Group 0 keeps all of it when other groups have pushed the old segments out.
+        // Group 0 keeps its content after another group has caused the old segments to be removed.
         Host::at(scratch.path()).churn(1, 150);
         assert!(!scratch.path().join("0000000000000014.wal").exists(), "{version}");
         assert!(describe_groups(scratch.path()).starts_with(&as_host), "{version}");

@@ -1,4 +1,4 @@
-//! A store under test, and what its tests do again and again.
+//! Shared test helpers: opening logs, writing and generating batches, and comparing a log with a model.
 
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};
@@ -20,7 +20,7 @@ use quorate_storage_file::simulated::{Faults, SimulatedDisk};
 use quorate_storage_file::{FileLog, FileLogOptions, RecoveryMode};
 use testkit::conformance::Model;
 
-/// Where the log under test is.
+/// Path of the log under test on the simulated disk.
 pub(crate) const FOLDER: &str = "/node-1";
 
 pub(crate) fn identity() -> Identity {
@@ -33,43 +33,44 @@ pub(crate) fn identity() -> Identity {
     }
 }
 
-/// Small segments, so that even short tests go through many; and one thread, so that they go the same way each time.
+/// Returns a configuration with small segments, so that short tests rotate often, and inline I/O for determinism.
 pub(crate) const INLINE: FileLogOptions =
     FileLogOptions { segment_bytes: 8 << 10, inline: true, confirmed: RecoveryMode::Strict };
-/// As [`INLINE`], with the threads of production.
+/// Returns a configuration with small segments and background threads, as in production.
 pub(crate) const THREADED: FileLogOptions =
     FileLogOptions { segment_bytes: 8 << 10, inline: false, confirmed: RecoveryMode::Strict };
 
-/// An open log, and what it held.
+/// An attached log and its recovered state.
 pub(crate) type Opened = Result<(FileLog, Recovered), StorageError>;
 
+/// Opens and attaches the log on a simulated disk.
 pub(crate) fn open(disk: &SimulatedDisk, options: FileLogOptions) -> Opened {
     open_in(disk.folder(FOLDER), options)
 }
 
-/// As [`open`], on any file layer.
+/// Opens and attaches the log in `folder`.
 pub(crate) fn open_in(folder: Arc<dyn Folder>, options: FileLogOptions) -> Opened {
     attached(FileLog::open_in(folder, options)?)
 }
 
-/// As [`open`], on a real disk.
+/// Opens and attaches the log in a real directory.
 pub(crate) fn open_at(path: &Path, options: FileLogOptions) -> Opened {
     attached(FileLog::open_with(path, options)?)
 }
 
-/// As [`open`], with faults.
+/// Opens and attaches the log on a simulated disk, with the faults of `plan`.
 pub(crate) fn open_faulty(disk: &SimulatedDisk, plan: &FaultPlan, options: FileLogOptions) -> Opened {
     open_in(plan.over(disk.folder(FOLDER)), options)
 }
 
-/// A new log on a disk of its own.
+/// Creates a log on a new simulated disk.
 pub(crate) fn new_log(seed: u64, options: FileLogOptions) -> (SimulatedDisk, FileLog) {
     let disk = SimulatedDisk::new(seed);
     let (log, _) = open(&disk, options).unwrap();
     (disk, log)
 }
 
-/// As [`new_log`], with a plan for faults.
+/// Creates a log on a new simulated disk, with an empty fault plan.
 pub(crate) fn new_faulty_log(seed: u64, options: FileLogOptions) -> (SimulatedDisk, FaultPlan, FileLog) {
     let (disk, plan) = (SimulatedDisk::new(seed), FaultPlan::default());
     let (log, _) = open_faulty(&disk, &plan, options).unwrap();
@@ -81,7 +82,7 @@ fn attached(mut log: FileLog) -> Opened {
     Ok((log, recovered))
 }
 
-/// The log's folder, with a listener that is called before each operation on a file: it may wait there, or panic.
+/// Returns the log's directory with a listener that is called before each file operation. The listener may block or panic.
 pub(crate) fn listened_to(
     disk: &SimulatedDisk,
     listener: impl Fn(Operation, &str) + Send + Sync + 'static,
@@ -91,25 +92,25 @@ pub(crate) fn listened_to(
     plan.over(disk.folder(FOLDER))
 }
 
-/// Lets the power fail during the n-th operation from now. Returns the number of that operation.
+/// Schedules a power failure during the n-th operation from now. Returns the absolute number of that operation.
 pub(crate) fn power_fails_in(disk: &SimulatedDisk, operations: u64) -> u64 {
     let at = disk.counts().operations + operations;
     disk.set_faults(Faults { power_off_at: Some(at), ..Faults::default() });
     at
 }
 
-/// The file of this segment.
+/// Returns the path of the segment `seq`.
 pub(crate) fn segment(seq: u64) -> PathBuf {
     Path::new(FOLDER).join(format!("{seq:016x}.wal"))
 }
 
-/// All segments, oldest first: that of the creation and the spare included.
+/// Returns the paths of all segment files, oldest first, including segment 1 and the spare.
 pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
     let names = disk.names(FOLDER).into_iter().filter(|name| name.strip_suffix(".wal").is_some());
     names.map(|name| Path::new(FOLDER).join(name)).collect()
 }
 
-/// Copies a folder with all it holds. Of a log that is open some files may go meanwhile.
+/// Copies a directory recursively. Ignores files that disappear meanwhile, as files of an open log may.
 pub(crate) fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for item in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -128,25 +129,25 @@ pub(crate) fn write(log: &mut FileLog, seq: u64, batch: Batch) {
     while durable(log).unwrap() < WriteSeq(seq) {}
 }
 
-/// Writes these entries, with so many bytes each, in a batch of its own each.
+/// Writes each entry in `indices`, with `bytes` bytes of payload, as a separate batch.
 pub(crate) fn write_entries(log: &mut FileLog, indices: RangeInclusive<u64>, bytes: usize) {
     indices.for_each(|index| write(log, index, put([entry(index, 1, bytes)])));
 }
 
-/// Writes the next of some batches, and adds it to them.
+/// Writes `batch` durably with the next sequence number, and appends it to `batches`.
 pub(crate) fn write_next(log: &mut FileLog, batches: &mut Vec<Batch>, batch: Batch) {
     batches.push(batch.clone());
     write(log, batches.len() as u64, batch);
 }
 
-/// Submits batches, numbered from `first` on, and polls after each, until the log fails. Returns the last number acknowledged, or 0, and
-/// the failure.
+/// Submits batches with sequence numbers from `first` on, and polls after each, until the log fails. Returns the last acknowledged
+/// number, or 0, and the failure.
 pub(crate) fn write_each(log: &mut FileLog, first: u64, batches: &[Batch]) -> (usize, Option<StorageError>) {
     let mut acked = 0;
     for (seq, batch) in (first..).zip(batches) {
         let refused = log.submit(WriteSeq(seq), batch.clone()).err();
         match (poll(log), refused) {
-            // Polling returns the cause.
+            // Prefer the error of the poll, which has the cause.
             (Poll::Ready(Err(error)), _) | (_, Some(error)) => return (acked, Some(error)),
             (Poll::Ready(Ok(seq)), None) => acked = seq.0 as usize,
             (Poll::Pending, None) => {}
@@ -155,12 +156,12 @@ pub(crate) fn write_each(log: &mut FileLog, first: u64, batches: &[Batch]) -> (u
     (acked, None)
 }
 
-/// The next news of what is durable.
+/// Blocks until the durable sequence number advances, and returns it.
 pub(crate) fn durable(log: &mut FileLog) -> Result<WriteSeq, StorageError> {
     block_on(std::future::poll_fn(|cx| log.poll_durable(cx)))
 }
 
-/// What is durable if that is known at once.
+/// Polls the durable sequence number once, without blocking.
 pub(crate) fn poll(log: &mut FileLog) -> Poll<Result<WriteSeq, StorageError>> {
     log.poll_durable(&mut Context::from_waker(Waker::noop()))
 }
@@ -173,7 +174,7 @@ pub(crate) fn read(log: &FileLog, range: Range<Index>, bytes_max: usize) -> Resu
     block_on(log.reader().read(range, bytes_max))
 }
 
-/// Opens the log, and asserts that it holds some number of the batches, from the first on, and at least `acked`. Returns how many.
+/// Opens the log, and asserts that it holds a prefix of `batches` with at least `acked` batches. Returns the prefix length.
 pub(crate) fn assert_holds(
     disk: &SimulatedDisk,
     batches: &[Batch],
@@ -185,7 +186,7 @@ pub(crate) fn assert_holds(
     found.unwrap_or_else(|error| panic!("{when}: {error} {:?}", disk.names(FOLDER)))
 }
 
-/// As [`assert_holds`], for a log that is open.
+/// Returns the length of the prefix of `batches` that an open log holds. Fails unless the prefix has at least `acked` batches.
 pub(crate) fn check(
     log: &FileLog,
     recovered: &Recovered,
@@ -203,6 +204,7 @@ pub(crate) fn check(
     Err(format!("no prefix of at least {acked} batches gives {:?}", recovered.outline))
 }
 
+/// Returns an entry of the term `round`, with one command of `bytes` bytes.
 pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
     let mut body = BytesMut::new();
     Commands::push(&mut body, &vec![index as u8 | 1; bytes]).unwrap();
@@ -233,7 +235,8 @@ pub(crate) fn compact(upto: u64, round: u64) -> Op {
     Op::Compact { upto: Index(upto), generation: Generation::new(round, NodeId(1)) }
 }
 
-/// Batches such as engines write, and some that none would: holes, overwriting, truncation, compaction, hints.
+/// Generates `count` random batches, including some that no engine would write: holes, overwrites, truncations, compactions and
+/// watermarks.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut dice = Prng(seed);
     let (mut last, mut round, mut compacted) = (0, 1, 0);

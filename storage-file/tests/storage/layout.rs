@@ -1,4 +1,5 @@
-//! A log built by hand from `docs/log-format.md`. If this fails, the format has changed: raise its version.
+//! Builds logs byte by byte from `docs/log-format.md` and opens them. A failure means that the format has changed and needs a new
+//! version.
 
 use bytes::{BufMut, Bytes};
 use consensus_api::{Entry, Generation, Index, Membership, NodeId, SnapshotMark, StoreId, record};
@@ -35,6 +36,7 @@ fn identity_file(version: u32) -> Vec<u8> {
     bytes
 }
 
+/// Encodes an operation of `kind` with at most one entry.
 fn operation(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![kind, 0, 0, 0];
     bytes.put_u32_le(payload.len() as u32);
@@ -47,7 +49,7 @@ fn operation(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Puts an entry, and the one behind it. Large ones lie under their own checksums.
+/// Encodes 2 consecutive entries as one operation. Large entries are covered by their own checksums.
 fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     let mut payload = Vec::new();
     record::encode(first, &mut payload);
@@ -71,7 +73,7 @@ fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     bytes
 }
 
-/// A batch at `offset`, and the crc of its header.
+/// Encodes a batch for `offset`. Returns the bytes and the header's CRC.
 fn batch(offset: u64, seq: u64, durable_seq: u64, prev: u32, operations: &[Vec<u8>]) -> (Vec<u8>, u32) {
     let magic = if operations.is_empty() { b"QEND" } else { b"QBAT" };
     let body = operations.concat();
@@ -92,7 +94,7 @@ fn batch(offset: u64, seq: u64, durable_seq: u64, prev: u32, operations: &[Vec<u
     (bytes, checksum)
 }
 
-/// A segment with these batches, and the mark of a closed log.
+/// Encodes a segment with `batches`, followed by the batch that closes the log.
 fn segment_of(version: u16, batches: &[&[Vec<u8>]]) -> Vec<u8> {
     let mut header = b"QRMWAL\r\n".to_vec();
     header.put_u16_le(version);
@@ -178,6 +180,7 @@ fn the_identity_of_a_log_says_that_it_took_the_place_of_a_damaged_one() {
     assert!(open(&disk, INLINE).unwrap().1.is_substitute);
 }
 
+/// Encodes a select (kind 7) or remove (kind 8) operation.
 fn of_log(kind: u8, group: u32, number: u64) -> Vec<u8> {
     operation(kind, &[&group.to_le_bytes()[..], &number.to_le_bytes()].concat())
 }
@@ -210,7 +213,7 @@ fn the_logs_of_a_host_written_by_hand_from_the_page_are_read() {
     }
 }
 
-/// No program uses a number again, but a start must not read entries that it does not report.
+/// The writer never reuses a log number, but even then the index must not keep entries that the summary lacks.
 #[test]
 fn a_log_that_is_removed_and_selected_again_is_empty() {
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));

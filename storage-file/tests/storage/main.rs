@@ -1,4 +1,4 @@
-//! The store on a simulated disk, which loses what was not synced; and, for what only a real one can show, on that.
+//! Tests of the storage on a simulated disk that loses unsynced data, and on real file systems where simulation is not enough.
 
 #![allow(clippy::unwrap_used, reason = "what helps a test may fail it")]
 

@@ -1,8 +1,8 @@
-//! The durability matrix: a log of a few segments, damaged at every byte. Whatever was acknowledged and is covered by a
-//! later mark is there, or its loss is refused by name. Nothing is lost in silence. All of it twice: in new files, and in
-//! files that still hold what an earlier use left there.
+//! The durability matrix: damages a log of a few segments at every byte. Each acknowledged batch that a later batch or end marker
+//! confirms is either intact, or the log is rejected with the file's name. Every case runs on new files and on recycled files with stale
+//! data.
 //!
-//! `QUORATE_MATRIX=full` flips all eight bits of each byte instead of one.
+//! `QUORATE_MATRIX=full` flips each of the 8 bits of every byte instead of 1 bit.
 
 use std::path::Path;
 
@@ -12,35 +12,36 @@ use quorate_storage_file::{FileLog, FileLogOptions};
 
 use crate::harness::*;
 
-/// What became of a damaged log.
+/// Counts of the outcomes of opening damaged logs.
 #[derive(Default, Debug)]
 struct Tally {
     whole: u64,
     refused: u64,
-    /// The last batch was cut, and the cut reported.
+    /// Number of logs whose last batch was truncated with a warning.
     cut: u64,
 }
 
+/// An intact log to damage, and the batches written to it.
 struct Subject {
     disk: SimulatedDisk,
     batches: Vec<Batch>,
-    /// So many batches are covered by a later mark.
+    /// Number of batches that a later batch or end marker confirms as durable.
     covered: usize,
 }
 
-/// What the files of a log held before.
+/// Origin of the segment files: newly created, or recycled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Files {
     New,
     Used,
 }
 
-/// The index of the next entry.
+/// Returns the index of the next entry after `batches`.
 fn next_index(batches: &[Batch]) -> u64 {
     batches.iter().flat_map(Batch::ops).filter(|op| matches!(op, Op::Put(_))).count() as u64 + 1
 }
 
-/// Writes until there are that many segments.
+/// Writes random batches until the log has `count` segments.
 fn grow(disk: &SimulatedDisk, log: &mut FileLog, batches: &mut Vec<Batch>, count: usize, dice: &mut Prng) {
     let mut first = next_index(batches);
     while segments(disk).len() < count {
@@ -53,8 +54,8 @@ fn grow(disk: &SimulatedDisk, log: &mut FileLog, batches: &mut Vec<Batch>, count
     }
 }
 
-/// Writes a dozen batches to the last segment, and closes the log there. Only in a last segment does it take a later batch
-/// to tell damage from a tear.
+/// Writes 12 batches to the last segment and closes the log. Only in the last segment does recovery need a later batch to distinguish
+/// damage from a torn write.
 fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec<Batch>) {
     let before = segments(disk);
     for _ in 0..12 {
@@ -66,14 +67,14 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
 }
 
 impl Subject {
-    /// Some segments, of which all but the last are full. `marked`: the log was closed in good order; otherwise the
-    /// process was killed right after the last batch was acknowledged.
+    /// Writes several segments, all full but the last. If `marked` is set, the log is closed cleanly. Otherwise the process is killed
+    /// right after the last batch is acknowledged.
     fn new(files: Files, marked: bool) -> Self {
         let disk = SimulatedDisk::new(31);
         let segment_bytes = match (marked, files) {
-            // The mark of a log that is closed takes up to a page, and would else go to a segment of its own.
+            // The end marker of a closed log takes up to a page, and must fit into the same segment.
             (true, _) => 20 << 10,
-            // A page that is begun is blank behind the end: only in those behind it is something left.
+            // The rest of the last written page is zeroed, so stale data remains only in later pages.
             (false, Files::Used) => 12 << 10,
             (false, Files::New) => INLINE.segment_bytes,
         };
@@ -101,6 +102,7 @@ impl Subject {
         Self { disk, batches, covered }
     }
 
+    /// Opens a fork of the log with `file` damaged by `how`, checks the outcome, and counts it in `tally`.
     fn damage(&self, file: &Path, how: impl FnOnce(&mut Vec<u8>), tally: &mut Tally) {
         let copy = self.disk.fork(1);
         copy.damage(file, how);
@@ -115,7 +117,7 @@ impl Subject {
                 }
             }
             Err(StorageError::Corrupt { file: named, problem, .. }) => {
-                // A segment that has lost its whole header is missed by the one before it.
+                // The loss of a whole segment header is reported for the previous segment.
                 assert!(named <= file, "{} instead of {}", named.display(), file.display());
                 assert!(!problem.is_empty());
                 tally.refused += 1;
@@ -125,7 +127,7 @@ impl Subject {
     }
 }
 
-/// Damages the log in one way at every byte, and returns the results.
+/// Applies the damage `how` at every `step`-th byte of each segment, and counts the outcomes.
 fn run(files: Files, marked: bool, step: usize, how: impl Fn(&mut Vec<u8>, usize)) -> Tally {
     let subject = Subject::new(files, marked);
     let mut tally = Tally::default();
@@ -183,11 +185,11 @@ fn a_sector_or_a_page_of_zeros_at_any_place() {
                 let end = bytes.len().min(at + bytes_zeroed);
                 bytes[at..end].fill(0);
             };
-            // From every sector on, so that a page's length of zeros also hits parts of two pages.
+            // Start at every sector, so that 4096 zeros also span 2 pages.
             let marked = run(files, true, 512, zero);
             assert!(marked.cut == 0 && marked.refused > 5, "{marked:?}");
             println!("{bytes_zeroed} zeros, {files:?}: closed {marked:?}");
-            // A page may hold the last batches together with all marks that follow them.
+            // Skip page-sized damage after a kill: one page may hold the last batches and all markers that confirm them.
             if killed_too {
                 println!("{bytes_zeroed} zeros, {files:?}: killed {:?}", run(files, false, 512, zero));
             }
@@ -195,8 +197,8 @@ fn a_sector_or_a_page_of_zeros_at_any_place() {
     }
 }
 
-/// Bytes after the end of a closed log are of an earlier use. After the end of a log that was not closed they may be the rest of a batch
-/// that was never acknowledged. The report distinguishes the two only where the bytes do.
+/// Bytes after the end of a closed log are stale data. After the end of a log that was not closed, they may be a torn batch. The warning
+/// names a torn batch only if a batch header shows that.
 #[test]
 fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
     for (marked, said) in [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))] {
@@ -207,7 +209,7 @@ fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
         assert_eq!(notes.len(), usize::from(said.is_some()), "{notes:?}");
         assert!(said.is_none_or(|said| notes[0].contains(said)), "{notes:?}");
     }
-    // A batch whose beginning is there is reported as torn.
+    // A batch with an intact header is reported as torn.
     let subject = Subject::new(Files::Used, false);
     let segments = segments(&subject.disk);
     let last = &segments[segments.len() - 2];
@@ -219,7 +221,7 @@ fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
             *prev = if follows { bytes[at + 4..at + 8].to_vec() } else { prev.clone() };
             Some(follows.then_some(at))
         });
-        // The very last only fills up a sector.
+        // Skip the very last batch, which only pads a sector.
         let last = of_now.flatten().filter(|at| bytes[at + 12] > 0).last().unwrap();
         bytes[last + 48 + 4] ^= 1;
     });

@@ -1,4 +1,4 @@
-//! The modes of the directories and files that a log creates.
+//! Tests the permission bits of the directories and files that a log creates.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-/// The modes of everything below `directory`, each with whether it belongs to a directory.
+/// Returns `(is_directory, mode)` for everything below `directory`.
 fn modes(directory: &Path) -> BTreeSet<(bool, u32)> {
     let mut found = BTreeSet::new();
     for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {

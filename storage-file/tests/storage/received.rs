@@ -1,4 +1,4 @@
-//! Snapshots from other nodes: gone on with after a crash, and never with a wrong byte.
+//! Tests receiving snapshots from other nodes: a transfer resumes after a crash, and never yields wrong bytes.
 
 use bytes::Bytes;
 use consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
@@ -9,7 +9,7 @@ use crate::harness::*;
 use crate::snapshots::{content, latest, mark, read, snapshot_files};
 
 const BLOCK: usize = 256 << 10;
-/// Two blocks and a short one.
+/// Snapshot length in bytes: 2 full blocks and a short block.
 const LEN: usize = 2 * BLOCK + 1000;
 
 fn delivery(index: u64, store: u128, len: usize) -> IncomingSnapshot {
@@ -20,7 +20,7 @@ fn receive(log: &FileLog, delivery: &IncomingSnapshot) -> Box<dyn SnapshotWriter
     block_on(log.snapshots().receive(delivery)).unwrap()
 }
 
-/// Appends the bytes from where the writer is, up to `upto`.
+/// Appends `content` from the writer's current length up to the offset `upto`.
 fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Result<(), StorageError> {
     while (writer.len() as usize) < upto {
         let from = writer.len() as usize;
@@ -30,7 +30,7 @@ fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Resul
     Ok(())
 }
 
-/// A disk on which so much of a delivery came before its log was closed.
+/// Returns a disk whose log was closed after receiving the first `upto` bytes of a snapshot.
 fn received_in_part(seed: u64, delivery: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
     let (disk, log) = new_log(seed, INLINE);
     let mut writer = receive(&log, delivery);
@@ -39,7 +39,7 @@ fn received_in_part(seed: u64, delivery: &IncomingSnapshot, content: &[u8], upto
     disk
 }
 
-/// Receives what is lacking, and checks that the whole is what was sent. How much was there already.
+/// Resumes and finishes a transfer, and asserts that the snapshot equals `content`. Returns the offset at which the transfer resumed.
 fn receive_rest(log: &FileLog, delivery: &IncomingSnapshot, content: &[u8]) -> usize {
     let mut writer = receive(log, delivery);
     let there = writer.len() as usize;
@@ -77,7 +77,7 @@ fn a_receiver_that_stops_in_order_resumes_where_it_was() {
     assert_eq!(receive_rest(&log, &delivery, &bytes), BLOCK);
 }
 
-/// Of one index, one disk and one length, but of another generation: other bytes.
+/// Index, sender and length are equal, but another generation means other bytes.
 #[test]
 fn what_came_of_another_generation_is_not_gone_on_with() {
     let (bytes, other, mut newer) = (content(9, LEN), content(10, LEN), delivery(9, 7, LEN));
@@ -87,7 +87,7 @@ fn what_came_of_another_generation_is_not_gone_on_with() {
     assert_eq!(receive_rest(&log, &newer, &other), 0);
 }
 
-/// At every operation the power fails once, and then at some operation of going on; of what was not synced anything may be left.
+/// The power fails at every operation of the transfer, and again during the resumed transfer.
 #[test]
 fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
     let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
@@ -136,7 +136,7 @@ fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
         damaged.damage(&path, |bytes| bytes[at] ^= 1 << (at % 8));
         let (log, _) = open(&damaged, INLINE).unwrap();
         let there = receive_rest(&log, &delivery, &bytes);
-        // The salt tells all blocks; what the header says is checked as a whole.
+        // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
         let sound = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
         assert_eq!(there, sound, "damaged at {at}");
     }
@@ -163,7 +163,7 @@ fn another_snapshot_is_begun_anew_and_what_came_of_the_one_before_goes() {
         assert_eq!(receive_rest(&log, &other, &content(5, other.len as usize)), 0);
         assert_eq!(snapshot_files(&disk), 1);
     }
-    // Of two disks two come beside each other; the bytes of the one are of no use for the other.
+    // Transfers from 2 senders use separate files, because their bytes may differ.
     let (disk, log) = new_log(5, INLINE);
     append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
     let mut second = receive(&log, &delivery(9, 8, LEN));
@@ -175,7 +175,7 @@ fn another_snapshot_is_begun_anew_and_what_came_of_the_one_before_goes() {
     assert_eq!(snapshot_files(&disk), 1, "what is no news any more goes");
 }
 
-/// A receiver that is still under way does not notice that.
+/// A transfer in progress is not disturbed by the removal of its file.
 #[test]
 fn what_came_in_part_goes_once_an_own_snapshot_is_as_new() {
     let bytes = content(9, LEN);
@@ -218,7 +218,7 @@ fn what_could_not_be_written_is_not_gone_on_with() {
     }
 }
 
-/// Else a receiver that has a part of the first would be sent the rest of the second.
+/// Otherwise a receiver that has a part of the first snapshot would get the rest of the second snapshot.
 #[test]
 fn of_two_snapshots_of_one_mark_the_first_stays() {
     let (disk, log) = new_log(7, INLINE);

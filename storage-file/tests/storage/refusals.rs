@@ -1,4 +1,4 @@
-//! The owner of a log, and the lock on it.
+//! Tests the checks of a log's owner and format version, and the directory lock.
 
 use consensus_api::{Batch, ClusterName, EngineName, Identity, LogStorage, NodeId, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
@@ -7,6 +7,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::fuzz::put_crc;
 use crate::harness::*;
 
+/// Attaches the log with an identity modified by `change`, and returns the error.
 fn refusal(disk: &SimulatedDisk, change: impl FnOnce(&mut Identity)) -> StorageError {
     let mut identity = identity();
     change(&mut identity);
@@ -87,7 +88,7 @@ fn a_creation_that_the_power_cut_short_begins_anew() {
     }
 }
 
-/// What becomes of a log whose segment says that it was written by that version, for readers of that one.
+/// Returns the error for a log whose segment header has the writer version `writer` and the minimum reader version `reader`.
 fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
     let (disk, _) = new_log(7, INLINE);
     disk.damage(segment(2), |bytes| {

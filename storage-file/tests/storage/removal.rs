@@ -1,4 +1,4 @@
-//! Compaction, the removal of segments, and reading across all of it.
+//! Tests compaction, the removal of segments, and reads across segments.
 
 use consensus_api::{Batch, Entry, Generation, Index, LogReader, LogStorage, NodeId, Op, WriteSeq};
 use quorate_storage_file::FileLogOptions;
@@ -46,7 +46,7 @@ fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
     assert_eq!(read_all(&log).unwrap().len(), 30);
 }
 
-/// The younger segment holds the truncation that keeps the older one's entries away: it must not go first.
+/// A newer segment holds the truncation that hides an older segment's entries, so the newer segment must not be removed first.
 #[test]
 fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
     for power_off_at in 1..40 {
@@ -78,7 +78,7 @@ fn a_removal_that_fails_stops_there_and_is_tried_again() {
     let (disk, mut log) = new_log(2, INLINE);
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
-    // Four operations write the batch, and what is no longer needed; the fifth is the first removal.
+    // 4 operations write and sync the compaction and the oldest needed segment. Operation 5 is the first removal.
     let at = disk.counts().operations + 5;
     disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::Other)), ..Faults::default() });
     write(&mut log, 61, compaction(30));

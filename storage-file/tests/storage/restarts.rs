@@ -1,4 +1,4 @@
-//! What starts cost: no time for what is needed later, and no files that stay.
+//! Tests the cost of a start: it does not wait for preallocation, and leaves no extra files.
 
 use std::sync::mpsc;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// As a member in a crash loop, or one that is restarted each night.
+/// Simulates a member in a crash loop, or a member that is restarted every night.
 #[test]
 #[ignore = "takes long"]
 fn starts_do_not_add_up_to_files() {
@@ -32,7 +32,7 @@ fn starts_do_not_add_up_to_files() {
             _ => disk.crash(),
         }
     }
-    // One is filled to its half at least before another is begun, and a spare may be ready.
+    // Each segment is at least half filled before the next segment starts, and a spare may exist.
     let most = written / (options.segment_bytes / 4) as usize + 3;
     let segments = segments(&disk);
     assert!(segments.len() <= most, "{} segments, {most} would do: {segments:?}", segments.len());
@@ -48,21 +48,21 @@ fn a_log_of_many_segments_holds_few_files_open() {
     let plan = FaultPlan::default();
     let (mut log, recovered) = open_in(plan.over(disk.folder(FOLDER)), INLINE).unwrap();
     assert_eq!(check(&log, &recovered, &batches, 400), Ok(400));
-    // It continues through as many again.
+    // Write as many segments again.
     write_entries(&mut log, 401..=800, 900);
     let open = plan.open_files();
     assert!(segments > 80 && open < 30, "{open} files are open, of {segments} segments and as many new ones");
     assert_eq!(read(&log, Index(1)..Index(801), usize::MAX).unwrap().len(), 800);
 }
 
-/// A node asks for its newest snapshot when it starts.
+/// A node reads its newest snapshot during startup.
 #[test]
 fn a_start_does_not_wait_until_the_next_segment_is_filled() {
     let disk = SimulatedDisk::new(33);
     let (hold, held) = mpsc::channel::<()>();
     let held = Mutex::new(held);
     let folder = listened_to(&disk, move |operation, name| {
-        // The first is written before the log is there; the one after it has to wait.
+        // Segment 2 is preallocated before the log opens. Block the preallocation of segment 3.
         if operation == Operation::Write && name == "0000000000000003.new" {
             let _ = held.lock().unwrap_or_else(PoisonError::into_inner).recv();
         }
@@ -76,7 +76,7 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
     assert_eq!(found, Ok(true), "a reader that looks for a snapshot waits for the next segment");
 }
 
-/// The next segment is the log's reserve of space, too.
+/// The next segment is also the log's space reserve, so even an idle log must preallocate it.
 #[test]
 fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() {
     let began = Instant::now();
@@ -89,7 +89,8 @@ fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() 
     assert!(began.elapsed() >= Duration::from_millis(500), "it was filled during the start");
 }
 
-/// Where the log had one segment only, it did so after ten seconds. A folder that was accepted as moved was then refused again.
+/// Even a log with a single segment must renew `PLACE` at once. Otherwise a directory that was accepted as moved would be rejected again
+/// at the next start.
 #[test]
 fn a_start_outdates_older_copies_at_once() {
     let options = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
@@ -107,7 +108,7 @@ fn a_start_outdates_older_copies_at_once() {
     }
 }
 
-/// The power fails while a segment is begun, and only its header reaches the disk. The vote is then only in older segments.
+/// The power fails during a rotation, and only the new segment's header reaches the disk. The vote is then only in older segments.
 #[test]
 fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
     let (disk, mut log) = new_log(36, INLINE);
@@ -120,7 +121,7 @@ fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
     let (mut log, recovered) = open(&disk, INLINE).unwrap();
     assert_eq!(recovered.outline.last(), Index(1));
     write(&mut log, 1, [compact(1, 1)].into_iter().collect());
-    // Closing would begin another segment.
+    // Kill instead of closing, because closing would start another segment.
     disk.kill();
     drop(log);
     assert!(disk.bytes(segment(2)).is_none());

@@ -1,7 +1,7 @@
-//! Files that are used again: a log that is compacted all the time writes over its own past, while the power fails again and again. No
-//! bytes of an earlier use are read as part of the log.
+//! Tests recycled segment files: a continuously compacted log overwrites its own old segments while the power fails repeatedly. Stale
+//! bytes must never be read as part of the log.
 //!
-//! A longer run: `QUORATE_REUSE_SEEDS=100 cargo test --release -p quorate-storage-file --test storage reuse -- --include-ignored`.
+//! For a longer run: `QUORATE_REUSE_SEEDS=100 cargo test --release -p quorate-storage-file --test storage reuse -- --include-ignored`.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ fn seeds() -> u64 {
     std::env::var("QUORATE_REUSE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1)
 }
 
-/// Batches of an engine that compacts what it wrote a moment ago, so that each segment is soon written over.
+/// Generates batches that compact recent entries, so that each segment is soon recycled.
 fn steady(seed: u64, count: usize) -> Vec<Batch> {
     let mut dice = Prng(seed);
     let (mut last, mut round, mut compacted) = (0, 1, 0);
@@ -47,7 +47,7 @@ fn steady(seed: u64, count: usize) -> Vec<Batch> {
     (0..count).map(&mut batch_of).collect()
 }
 
-/// Several runs, each ended by a power failure or a kill, the first one at that operation.
+/// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the operation `first_ends_at`.
 fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Seen {
     const ERRORS: [ErrorKind; 2] = [ErrorKind::Other, ErrorKind::StorageFull];
     let disk = SimulatedDisk::new(seed << 32 | first_ends_at);
@@ -57,7 +57,7 @@ fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: b
         let began = disk.counts().operations;
         let ends_at = if incarnation == 0 { first_ends_at } else { began + 1 + dice.below(300) };
         let error = ERRORS[dice.below(2) as usize];
-        // Now and then one operation fails not long before.
+        // Sometimes fail an operation shortly before the power failure.
         let fails_at = ends_at.saturating_sub(1 + dice.below(12)).max(began + 1);
         let fail_at = (with_errors && dice.below(3) > 0).then_some((fails_at, error));
         disk.set_faults(Faults { power_off_at: Some(ends_at), fail_at, ..Faults::default() });
@@ -98,8 +98,8 @@ fn neither_does_it_where_an_operation_fails_before_the_power_does() {
     power_fails_everywhere(true, 5);
 }
 
-/// A removal whose folder could not be synced may be undone by the next failure of the power. So the file may still be a
-/// segment, and must not be written over; nor may the next one go before it is certain that the first is gone.
+/// If the directory sync after a removal fails, a power failure may undo the removal. The file may then be a segment again, so it must
+/// not be overwritten, and the next segment must not be removed yet.
 #[test]
 #[ignore = "takes long"]
 fn a_file_whose_removal_may_be_undone_is_not_written_over() {
@@ -121,7 +121,7 @@ fn a_file_whose_removal_may_be_undone_is_not_written_over() {
     }
 }
 
-/// A log of a few segments in files that were used before, what these files held then, and what the log holds now.
+/// A log of a few segments in recycled files, with its batches and the files' earlier content.
 struct Reused {
     disk: SimulatedDisk,
     batches: Vec<Batch>,
@@ -147,7 +147,7 @@ impl Reused {
     }
 }
 
-/// Its segments are long enough for the end to be marked where bytes of an earlier use still follow it.
+/// The segments are large enough that stale bytes still follow the end marker.
 #[test]
 fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not() {
     let options = FileLogOptions { segment_bytes: 32 << 10, ..INLINE };
@@ -165,13 +165,13 @@ fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not
     }
 }
 
-/// To write to a part of such a page the system would first have to read it from the disk.
+/// A partial write to such a page would make the kernel read the page from disk first.
 #[test]
 fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
     let (disk, mut log) = new_log(10, FileLogOptions { segment_bytes: 32 << 10, ..INLINE });
     let mut before_leftovers = 0;
     for index in 1..=420 {
-        // By their lengths the entries can be distinguished from those of an earlier use.
+        // The length distinguishes new entries from stale entries.
         let bytes = if index <= 300 { 500 } else { 520 };
         let mut batch = put([entry(index, 1, bytes)]);
         if index == 300 {
@@ -189,7 +189,7 @@ fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
     assert!(before_leftovers > 20, "{before_leftovers}");
 }
 
-/// A disk may report a write that it has not done. The bytes there are then of an earlier use, or the mark of a spare.
+/// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic of a spare.
 #[test]
 fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
@@ -212,7 +212,8 @@ fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains(
                 match open(&copy, INLINE) {
                     Ok((log, recovered)) => {
                         let all = subject.batches.len();
-                        // After a kill no mark covers the last batch, and only the header of the last batch covers the one before.
+                        // After a kill, no end marker confirms the last batch, and only the last batch's header confirms the batch before
+                        // it.
                         let covered = if is_closed { all } else { all - 2 };
                         let found = check(&log, &recovered, &subject.batches, covered);
                         assert!(found.is_ok(), "{} at {at}: {found:?}", path.display());
@@ -229,7 +230,7 @@ fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains(
     }
 }
 
-/// Entries whose content follows from their index, so that a reader can check each of them.
+/// Returns an entry whose content derives from its index and term, so that a reader can verify it.
 fn told_by_its_place(index: u64, round: u64) -> Entry {
     entry(index, round, ((index * 37 + round * 11) % 800) as usize)
 }
@@ -261,7 +262,7 @@ fn readers_beside_a_log_whose_files_are_used_again_and_again_read_what_was_writt
         .collect();
     let (mut last, mut round, mut dice, mut recycled) = (0_u64, 1, Prng(9), 0);
     for seq in 1.. {
-        // A busy machine may need longer until the writer is seen with a file that it uses again.
+        // On a busy machine it may take longer until a recycled file is observed.
         if seq > 600 && (recycled > 0 || seq > 60_000) {
             break;
         }

@@ -1,4 +1,4 @@
-//! Bugs that a review of this crate found, each with a test that fails with it.
+//! Regression tests for edge cases of recovery.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use quorate_storage_file::{FileLogOptions, RecoveryMode};
 use crate::fuzz::{number, seal};
 use crate::harness::*;
 
-/// A disk writes pages of 4096 bytes, and may lose one. The header's two copies are in one page: what is left looked
-/// like a spare, and was removed.
+/// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file must not be mistaken for a spare and
+/// removed.
 #[test]
 fn a_segment_whose_whole_header_page_is_lost_is_refused() {
     let disk = SimulatedDisk::new(1);
@@ -24,7 +24,7 @@ fn a_segment_whose_whole_header_page_is_lost_is_refused() {
     assert!(error.to_string().contains("its header is gone"), "{error}");
 }
 
-/// No manifest has the number of segments, so the loss of the last one was not noticed.
+/// No manifest lists the segments, so the seal of the previous segment must reveal the loss.
 #[test]
 fn a_missing_last_segment_is_refused() {
     let disk = SimulatedDisk::new(2);
@@ -36,10 +36,10 @@ fn a_missing_last_segment_is_refused() {
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
-/// Only the length a segment was made with was written down, not what it grew to.
+/// Recovery must check the extended length of a segment, not only its preallocated length.
 #[test]
 fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
-    // No entry of this size fits into a segment, so it makes its segment longer.
+    // The entry is larger than a segment, so the segment is extended.
     let (disk, mut log) = new_log(3, INLINE);
     write_entries(&mut log, 1..=1, 20_000);
     disk.kill();
@@ -55,8 +55,8 @@ fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
     }
 }
 
-/// A disk loses the last sector of a log that was killed, and a batch begins right there: it looks as if there had been none. So a start
-/// reports every end without a mark after it.
+/// If the disk loses the last sector after a kill, a batch that began in that sector leaves no trace. A start therefore warns about every
+/// log without an end marker.
 #[test]
 fn an_uncertain_end_of_the_log_is_reported() {
     let mut lost = 0;
@@ -73,18 +73,18 @@ fn an_uncertain_end_of_the_log_is_reported() {
         let there = read_all(&log).unwrap().len() as u64;
         lost += u64::from(there < count);
         assert!(there == count || !recovered.notes.is_empty(), "{there} of {count}");
-        // The mark that confirms the other batches is in other sectors than they are.
+        // At most the last batch is lost, because each other batch is confirmed from another sector.
         assert!(there + 1 >= count, "{there} of {count}");
     }
     assert!(lost > 0);
 }
 
-/// A start wrote the whole last segment once more: 64 MiB, of which all but the end was known to be durable.
+/// A segment has up to 64 MiB, of which only the end may not be durable.
 #[test]
 fn a_start_writes_again_only_what_may_not_be_durable() {
     let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
     let (disk, mut log) = new_log(4, options);
-    // So many that the start does not copy them all into a new one.
+    // Write enough that the start does not copy the segment into a new file.
     write_entries(&mut log, 1..=600, 1000);
     disk.kill();
     drop(log);
@@ -96,8 +96,8 @@ fn a_start_writes_again_only_what_may_not_be_durable() {
     assert!((1000..3000).contains(&again), "{again}");
 }
 
-/// The segments before a cut asked for older ones, which a compaction had let go: behind the cut, so that it was forgotten. So all
-/// of the log was set aside.
+/// The truncation discards a compaction, so the remaining segments need older segments that were already removed. The snapshot must
+/// replace those segments.
 #[test]
 fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
     for power_off_at in 0..30 {
@@ -126,7 +126,7 @@ fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
     }
 }
 
-/// The next start found entries with nothing before them.
+/// Otherwise the next start would find entries without their predecessors.
 #[test]
 fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
     let disk = SimulatedDisk::new(23);
@@ -144,7 +144,7 @@ fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
     assert_eq!(open(&disk, options).unwrap().1.outline.compacted, Index(40));
 }
 
-/// All of its checksums are right, so it was written whole; but what cannot be read was taken for torn.
+/// All checksums match, so the batch was written completely and must not be treated as torn.
 #[test]
 fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
     let (alone, small, large) = ([40].as_slice(), [40; 2].as_slice(), [300; 2].as_slice());
@@ -164,7 +164,7 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
         disk.kill();
         drop(log);
         disk.damage(segment(2), |bytes| {
-            // After the first comes one that fills its sector.
+            // The first batch is followed by a batch that pads its sector.
             let behind = |batch: usize| batch + 48 + number(bytes, batch + 8);
             let second = behind(behind(4096));
             bytes[second + 48 + at] = to;
@@ -172,13 +172,13 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
         });
         let refusal = open(&disk, INLINE).map(|(_, recovered)| recovered.notes).unwrap_err().to_string();
         assert!(refusal.contains("all its checksums are right"), "{what}: {refusal}");
-        // After a return to an older version every node of a cluster may have such a log.
+        // Quarantine must not apply: after a downgrade, every node of a cluster may have such a log.
         let quarantine = FileLogOptions { confirmed: RecoveryMode::Quarantine, ..INLINE };
         assert_eq!(open(&disk, quarantine).map(drop).unwrap_err().to_string(), refusal, "{what}");
     }
 }
 
-/// What was submitted was acknowledged, whether or not it could be read again.
+/// Covers an oversized body, unknown flags, and the index `u64::MAX`.
 #[test]
 fn what_no_start_could_read_is_not_acknowledged() {
     let large = Bytes::from(vec![7; (64 << 20) + 1]);
@@ -191,7 +191,7 @@ fn what_no_start_could_read_is_not_acknowledged() {
     }
 }
 
-/// The padding of an idle log's mark has no checksum. A start skipped it, but a reader decoded it as an operation.
+/// The padding of an end marker has no checksum. Both recovery and readers must skip it.
 #[test]
 fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
     let (disk, mut log) = new_log(14, THREADED);
@@ -200,14 +200,14 @@ fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
         std::thread::sleep(Duration::from_millis(200));
     }
     drop(log);
-    // The first batch takes 48 + 16 + 72 + 44 + 4 bytes, and the header of the mark 48.
+    // The first batch takes 48 + 16 + 72 + 44 + 4 bytes, and the next batch header 48.
     disk.damage(segment(2), |bytes| bytes[4096 + 184 + 48 + 20] ^= 1);
     let (log, recovered) = open(&disk, INLINE).unwrap();
     assert_eq!(recovered.outline.last(), Index(2));
     assert_eq!(read_all(&log).unwrap().len(), 2);
 }
 
-/// A log with an entry that a bad memory has changed before it was written, and its store.
+/// Returns a log with an entry that was corrupted in memory before it was written, and the log's store ID.
 fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(19);
     let (mut log, recovered) = open(&disk, INLINE).unwrap();
@@ -217,7 +217,7 @@ fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
     (disk, recovered.store)
 }
 
-/// A start detects it by itself where each entry has its own checksum.
+/// Recovery verifies the individual checksums of large entries.
 #[test]
 fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
     let (disk, store) = spoilt(300);
@@ -228,7 +228,7 @@ fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
     );
 }
 
-/// A start does not look at the checksum of each small entry: so it refused no such log, and never set it aside.
+/// Recovery normally skips the checksums of small entries. With `Quarantine` it must verify them, or the log would never be set aside.
 #[test]
 fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
     let (disk, store) = spoilt(40);
@@ -244,7 +244,7 @@ fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
     assert_ne!(anew.store, store, "the node starts from the log that it cannot read: {refusal}");
 }
 
-/// Many entries are in one operation. Of the one that was hit nothing is known, and its sound neighbours were named.
+/// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.
 #[test]
 fn damage_does_not_name_only_the_entries_that_are_sound() {
     let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
@@ -256,7 +256,7 @@ fn damage_does_not_name_only_the_entries_that_are_sound() {
     assert!(error.contains("the batch held at least entries 680 to 2000"), "{error}");
 }
 
-/// The highest number that a header may bear was followed by one that it may not.
+/// The next batch number must not be derived from that header, because the number would be invalid.
 #[test]
 fn a_header_of_the_highest_number_in_a_torn_tail_does_no_harm() {
     let (disk, mut log) = new_log(16, INLINE);

@@ -1,4 +1,4 @@
-//! The disk space that the log reserves for its next segments: when the disk is full, other writes get it.
+//! Tests that recycled segment files are deleted when another write needs their space on a full disk.
 
 use std::io::ErrorKind;
 use std::sync::{Mutex, mpsc};
@@ -13,7 +13,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::harness::*;
 use crate::snapshots;
 
-/// A log that keeps four files, on a disk that is full from then on.
+/// A log with 4 recycled files, on a full disk.
 struct Full {
     disk: SimulatedDisk,
     plan: FaultPlan,
@@ -31,6 +31,7 @@ impl Full {
         full
     }
 
+    /// Creates an empty log on a disk without a space limit.
     fn unfilled() -> Self {
         let (disk, plan, log) = new_faulty_log(1, INLINE);
         Self { disk, plan, log, batches: Vec::new() }
@@ -44,7 +45,7 @@ impl Full {
         self.submit([compact(upto, 1)].into_iter().collect());
     }
 
-    /// The names of the files that are kept, oldest first.
+    /// Returns the names of the recycled files, oldest first.
     fn kept(&self) -> Vec<String> {
         self.disk.names(FOLDER).into_iter().filter(|name| name.ends_with(".recycled.new")).collect()
     }
@@ -118,7 +119,7 @@ fn whatever_operation_the_power_fails_at_while_room_is_given_back_the_log_is_who
     }
 }
 
-/// The next segment is ready, so no write needs space for it.
+/// The next segment is ready, so preallocation does not need the recycled files.
 #[test]
 fn a_batch_longer_than_a_segment_gets_it_too() {
     let mut full = Full::new();
@@ -143,7 +144,7 @@ fn a_file_whose_new_name_finds_no_room_is_kept_and_tried_again() {
     assert_eq!(full.kept(), kept[..3]);
 }
 
-/// Its old name is gone, and the new one is not recorded.
+/// The file was renamed, but the failed directory sync kept it out of the pool.
 #[test]
 fn a_file_whose_keeping_was_cut_short_is_given_back_at_the_next_compaction() {
     let mut full = Full::unfilled();
@@ -157,7 +158,7 @@ fn a_file_whose_keeping_was_cut_short_is_given_back_at_the_next_compaction() {
     assert!(kept.len() == 4 && !kept.contains(&cut_short[0]), "{cut_short:?} {kept:?}");
 }
 
-/// Nothing is submitted while requests are refused, so no batch wakes the log's thread.
+/// Nothing is submitted while the node rejects requests, so no batch wakes the writer thread.
 #[test]
 fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
     let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
@@ -169,7 +170,7 @@ fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
         }
     });
     let (log, _) = open_faulty(&disk, &plan, THREADED).unwrap();
-    // The log's thread marks the end and falls asleep. If it is slower, the test proves less.
+    // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test only covers less.
     std::thread::sleep(Duration::from_millis(200));
     let begun = Instant::now();
     let wait_for = |is_ample: bool| {

@@ -1,4 +1,4 @@
-//! Logs on an SMB share.
+//! Tests logs on a simulated SMB share.
 
 use std::io;
 use std::path::Path;
@@ -10,8 +10,8 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::{FOLDER, INLINE, entry, open_in, put, read_all, write};
 
-/// A folder on a share, as Linux mounts it: an attempt to replace a file that is open fails, and removes the file. Its name is free once it is
-/// closed.
+/// A directory that behaves like an SMB share mounted on Linux. A rename over an open file fails and deletes that file. The name is
+/// usable again once the file is closed.
 struct Share {
     inner: Arc<dyn Folder>,
     open: Mutex<Vec<(String, Weak<dyn File>)>>,
@@ -28,7 +28,7 @@ impl Share {
         self.open.lock().unwrap().iter().any(|(of, file)| of == name && file.strong_count() > 0)
     }
 
-    /// Whether this file was removed, and is still open somewhere.
+    /// Returns whether `name` was deleted but is still open. Completes the deletion of files that are closed.
     fn is_removed(&self, name: &str) -> bool {
         let mut removed = self.removed.lock().unwrap();
         removed.retain(|name| self.is_open(name) || self.inner.remove(name).is_err());
@@ -105,10 +105,10 @@ impl Folder for Share {
     }
 }
 
-/// Segments with room for several starts, so that a start replaces the last one.
+/// Returns a configuration whose segments have space for several starts, so that a start would replace the last segment.
 const OPTIONS: FileLogOptions = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
 
-/// Opens the log, adds an entry, and returns how many it held before.
+/// Opens the log and appends an entry. Returns the number of entries before the append.
 fn use_log(share: &Arc<Share>) -> Result<usize, String> {
     let (mut log, _) = open_in(share.clone(), OPTIONS).map_err(|error| error.to_string())?;
     let held = read_all(&log).map_err(|error| error.to_string())?.len();

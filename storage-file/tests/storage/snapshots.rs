@@ -1,4 +1,4 @@
-//! Snapshots: whole or not there, the newest wins, damage is an error.
+//! Tests snapshot files: they appear atomically, the newest wins, and damage is an error.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -15,7 +15,7 @@ pub(crate) fn mark(index: u64) -> SnapshotMark {
     SnapshotMark { index: Index(index), generation: Generation::new(index, NodeId(1)), membership }
 }
 
-/// Bytes that differ from place to place and from snapshot to snapshot.
+/// Returns `len` pseudo-random bytes, seeded with `index`.
 pub(crate) fn content(index: u64, len: usize) -> Vec<u8> {
     let mut dice = Prng(index);
     (0..len).map(|_| dice.below(256) as u8).collect()
@@ -31,7 +31,7 @@ pub(crate) fn write(log: &FileLog, index: u64, content: &[u8]) -> Result<(), Sto
     block_on(writer.finish())
 }
 
-/// Opens a log for each of these groups of batches, and writes them, and a snapshot at the end.
+/// For each slice of batches, opens the log, writes the batches, and takes a snapshot.
 pub(crate) fn write_incarnations<'a>(batches: impl Iterator<Item = &'a [Batch]>, open: impl Fn() -> Opened) {
     for batches in batches {
         let (mut log, recovered) = open().unwrap();
@@ -78,7 +78,7 @@ fn a_snapshot_comes_back_and_an_older_reader_stays_whole() {
         assert_eq!(snapshot_files(&disk), 1);
         let abandoned = block_on(log.snapshots().begin(&mark(1_000_000))).unwrap();
         drop(abandoned);
-        // It is removed where this is looked for, and before.
+        // `latest` runs on the same I/O thread as the removal, and after it.
         latest(&log).unwrap();
         assert_eq!(snapshot_files(&disk), 1);
     }
@@ -157,7 +157,7 @@ fn a_failed_write_loses_only_the_snapshot() {
     assert_eq!(read(&*latest(&log).unwrap().unwrap()).unwrap(), b"third");
 }
 
-/// The number of files without the one that names the owner of the snapshots.
+/// Returns the number of files in the snapshot directory, without `IDENTITY`.
 pub(crate) fn snapshot_files(disk: &SimulatedDisk) -> usize {
     disk.names(format!("{FOLDER}/snapshots")).iter().filter(|name| *name != "IDENTITY").count()
 }

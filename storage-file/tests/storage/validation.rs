@@ -1,4 +1,4 @@
-//! Logs that a start refuses, and how the operator can accept them.
+//! Tests which logs a start rejects, and the recovery modes that accept them.
 
 use std::path::Path;
 
@@ -15,12 +15,12 @@ fn confirming(confirmed: RecoveryMode) -> FileLogOptions {
     FileLogOptions { confirmed, ..INLINE }
 }
 
-/// A log of several segments with a damaged one in the middle, and its store.
+/// Returns a log of several segments with damage in a middle segment, and the log's store ID.
 fn damaged(seed: u64) -> (SimulatedDisk, StoreId) {
     damaged_beside(seed, |_| ())
 }
 
-/// The same, with what is done with the log before it is damaged.
+/// Returns a damaged log like [`damaged`], and calls `before` on the open log before damaging it.
 fn damaged_beside(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(seed);
     let (mut log, recovered) = open(&disk, INLINE).unwrap();
@@ -31,7 +31,7 @@ fn damaged_beside(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, S
     (disk, recovered.store)
 }
 
-/// The contents of all files that were set aside.
+/// Returns the contents of all `*.aside` files.
 fn aside(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
     let names = disk.names(FOLDER).into_iter().filter(|name| name.strip_suffix(".aside").is_some());
     names.map(|name| disk.bytes(Path::new(FOLDER).join(name)).unwrap()).collect()
@@ -53,7 +53,7 @@ fn a_damaged_log_is_set_aside_and_begun_anew_only_in_quarantine() {
     assert!(aside(&disk).len() > 5, "nothing is deleted");
     write(&mut log, 1, put([entry(1, 9, 10)]));
     drop(log);
-    // Left in place, it does no harm to a healthy log; and what the log is stays known without it.
+    // `Quarantine` does not affect an intact log, and `is_substitute` persists without that mode.
     for confirmed in [RecoveryMode::Quarantine, RecoveryMode::Strict] {
         let (_, again) = open(&disk, confirming(confirmed)).unwrap();
         assert_eq!((again.store, again.outline.last()), (recovered.store, consensus_api::Index(1)));
@@ -74,8 +74,8 @@ fn whatever_operation_the_power_fails_at_a_log_is_set_aside_whole() {
     (1..60).for_each(|power_off_at| is_set_aside_whole(power_off_at, damaged(power_off_at)));
 }
 
-/// Snapshots say that there was a log, whose place a new one has begun to take when the power fails. That is set aside, too, and its
-/// first segment has the name of what an operator has put there.
+/// The power fails while the replacement log is being created. That log is set aside too, and its segment 1 has the same name as a file
+/// that an operator put there.
 #[test]
 fn nor_is_anything_that_was_set_aside_written_over() {
     for power_off_at in 1..60 {
@@ -89,6 +89,7 @@ fn nor_is_anything_that_was_set_aside_written_over() {
     }
 }
 
+/// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
 fn is_set_aside_whole(power_off_at: u64, (disk, store): (SimulatedDisk, StoreId)) {
     let whole: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
     power_fails_in(&disk, power_off_at);
@@ -99,7 +100,7 @@ fn is_set_aside_whole(power_off_at: u64, (disk, store): (SimulatedDisk, StoreId)
         Err(StorageError::Corrupt { .. }) => open(&disk, confirming(RecoveryMode::Quarantine)).unwrap().1,
         Err(error) => panic!("{power_off_at}: {error}"),
     };
-    // A cluster could be bootstrapped with a log that does not name its owner.
+    // Without `is_substitute`, the node could bootstrap a new cluster.
     assert!(recovered.store != store && recovered.is_substitute, "{power_off_at}");
     let aside = aside(&disk);
     assert!(whole.iter().all(|segment| aside.contains(segment)), "{power_off_at}: what was there is nowhere");
@@ -111,7 +112,7 @@ fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
             bytes[place] ^= 1;
-            // A header is there twice.
+            // Damage both copies of the segment header.
             bytes[place % 2048 + 2048] ^= u8::from(place < 4096);
         });
         assert!(matches!(open(&disk, INLINE), Err(StorageError::Corrupt { .. })));
@@ -142,6 +143,7 @@ fn whatever_operation_the_power_fails_at_an_unsafe_cut_is_gone_on_with() {
     }
 }
 
+/// Opens the log at `path` with a recovery mode, appends an entry, and closes the log.
 pub(crate) fn attach(path: &Path, confirmed: RecoveryMode) -> Result<Recovered, StorageError> {
     let (mut log, recovered) = open_at(path, confirming(confirmed))?;
     write(&mut log, 1, put([entry(recovered.outline.last().0 + 1, 1, 50)]));
@@ -161,13 +163,13 @@ fn a_copied_folder_is_distinguished_from_the_original() {
     let moved = attach(&copied, RecoveryMode::AcceptMoved).unwrap();
     assert_eq!(moved.outline.last().0, 1);
     attach(&copied, RecoveryMode::Strict).unwrap();
-    // A folder that was renamed is still itself.
+    // Renaming a directory keeps its inodes, so the log is accepted.
     std::fs::rename(&copied, dir.path().join("c")).unwrap();
     attach(&dir.path().join("c"), RecoveryMode::Strict).unwrap();
 }
 
-/// However it is brought back: under the old names in new files, which may have the old ones' numbers, or written over the newer ones,
-/// which keep theirs. A node must not forget what it acknowledged since.
+/// The backup is restored either into new files, which may reuse the old inode numbers, or over the newer files, which keep their inodes.
+/// In both cases the node must not lose what it acknowledged since the backup.
 #[test]
 fn a_restored_backup_is_distinguished_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -180,7 +182,7 @@ fn a_restored_backup_is_distinguished_from_the_log() {
             let (mut open, recovered) = open_at(&log, options).unwrap();
             let last = recovered.outline.last().0;
             if is_open {
-                // What a start does in the background is done by then.
+                // Wait for the background jobs of the start.
                 snapshots::latest(&open).unwrap();
                 copy_folder(&log, &backup);
             }
@@ -204,7 +206,7 @@ fn a_restored_backup_is_distinguished_from_the_log() {
     }
 }
 
-/// What a simulation brings back as an older copy is refused, whatever was written since.
+/// Checks that the storage rejects `SimulatedDisk::copied`, which simulations use as an older copy.
 #[test]
 fn an_older_copy_that_is_brought_back_is_refused() {
     let (disk, mut log) = new_log(7, INLINE);
@@ -218,7 +220,7 @@ fn an_older_copy_that_is_brought_back_is_refused() {
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
 }
 
-/// A snapshot of the file system has the same files, born at the same time; but some file systems tell themselves from it.
+/// A file system snapshot has the same inodes and birth times, but on some file systems another file system ID.
 #[test]
 fn a_restored_file_system_snapshot_is_refused_where_it_is_detected() {
     let disk = SimulatedDisk::new(17);
@@ -236,12 +238,12 @@ fn a_restored_file_system_snapshot_is_refused_where_it_is_detected() {
     assert!(refused.to_string().contains("a snapshot of its file system was brought back"), "{refused}");
     drop(open_on(&snapshot, Some(2), RecoveryMode::AcceptMoved).unwrap());
     drop(open_on(&snapshot, Some(2), RecoveryMode::Strict).unwrap());
-    // One that does not tell itself from its snapshots refuses nothing.
+    // A file system without such an ID rejects nothing.
     drop(open_on(&disk, None, RecoveryMode::Strict).unwrap());
     drop(open_on(&disk, Some(3), RecoveryMode::Strict).unwrap());
 }
 
-/// FAT does so, and the error has to explain why the log is refused.
+/// FAT renumbers files, and the error must give that as the reason.
 #[test]
 fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
     let (disk, _) = new_log(19, INLINE);
@@ -261,7 +263,7 @@ fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
     attach(config.files_renumbered(true)).unwrap();
 }
 
-/// It would fill the disk with zeros.
+/// Preallocating such a segment would fill the disk with zeros.
 #[test]
 fn a_segment_of_absurd_length_is_refused_by_name() {
     let options = FileLogOptions { segment_bytes: u64::MAX, ..INLINE };

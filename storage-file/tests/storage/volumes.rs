@@ -1,4 +1,4 @@
-//! Logs on file systems as the kernel has them, in images that are mounted for the test. That takes root and `btrfs-progs`.
+//! Tests on a real btrfs image that is mounted for the test. Needs root and `btrfs-progs`.
 
 use std::fs::{create_dir, rename};
 use std::path::Path;
@@ -10,11 +10,11 @@ use tempfile::TempDir;
 
 use crate::validation::attach;
 
-/// A btrfs of its own, gone with this value.
+/// A mounted btrfs image, unmounted on drop.
 struct Btrfs(TempDir);
 
 impl Btrfs {
-    /// `None` where none can be made or mounted.
+    /// Creates and mounts an image. Returns `None` if either step fails.
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let image = dir.path().join("image");

@@ -1,4 +1,4 @@
-//! Which requests wait for a sync: on a disk whose syncs end when the test lets them.
+//! Tests which calls block on a sync or a read, with a disk whose operations the test can hold.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex};
@@ -12,7 +12,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// Holds up the syncs of files while it is shut, and counts those that wait.
+/// Blocks threads while it is closed. The mutex holds whether the gate is closed, and the number of blocked threads.
 #[derive(Clone, Default)]
 struct Gate(Arc<(Mutex<(bool, usize)>, Condvar)>);
 
@@ -34,14 +34,14 @@ impl Gate {
         state.1 -= 1;
     }
 
-    /// Returns once a thread waits in front of it.
+    /// Blocks until a thread is waiting at the gate.
     fn until_somebody_waits(&self) {
         let state = self.0.0.lock().unwrap();
         drop(self.0.1.wait_while(state, |(_, waiting)| *waiting == 0).unwrap());
     }
 }
 
-/// The gates in front of syncs and of reads.
+/// Gates for file syncs and for reads.
 #[derive(Clone, Default)]
 struct Gates {
     syncs: Gate,
@@ -49,6 +49,7 @@ struct Gates {
 }
 
 impl Gates {
+    /// Returns the log's directory on `disk`, with syncs and reads passing through the gates.
     fn before(self, disk: &SimulatedDisk) -> Arc<dyn Folder> {
         listened_to(disk, move |operation, _| match operation {
             Operation::Sync => self.syncs.pass(),
@@ -58,7 +59,7 @@ impl Gates {
     }
 }
 
-/// A log with threads, whose next segment is ready and whose last one is closed, so that only its own thread syncs.
+/// Opens a threaded log, and waits until the spare is ready and the previous segment is sealed, so that only the writer thread syncs.
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let gates = Gates { syncs: gate.clone(), reads: Gate::default() };
     let folder = gates.before(disk);
@@ -67,7 +68,7 @@ fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     while disk.bytes(segment(3)).is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // The thread that closes segments does this, too, one after the other.
+    // `latest` runs on the same background thread as the sealing, and after it.
     assert!(block_on(log.snapshots().latest()).unwrap().is_none());
     log
 }
@@ -108,14 +109,14 @@ fn one_sync_serves_all_that_queued_while_the_last_was_under_way() {
             news += 1;
         }
         let after = disk.counts();
-        // The first write's own sync, and one for all the others. An idle log may mark its end: a write without a sync.
+        // One sync for the first batch, and one for all others. An idle log may also write an end marker, without a sync.
         assert_eq!(after.syncs - before.syncs, 2, "{writers} writers");
         assert!((1..=2).contains(&(after.writes - before.writes)), "{writers} writers");
         assert!(news <= 1, "{news}");
     }
 }
 
-/// A file with an open reader is not reused before the reader is done, however far the log has advanced meanwhile.
+/// A segment with an active reader is not recycled, however far the log advances meanwhile.
 #[test]
 fn a_reader_that_is_held_up_gets_what_stood_there_when_it_came() {
     for held_up in [1, 9, 30] {
@@ -133,7 +134,7 @@ fn a_reader_that_is_held_up_gets_what_stood_there_when_it_came() {
             let ops = [Op::Put(entry(index, 1, 500)), compact(index - 2, 1)];
             write(&mut log, index, ops.into_iter().collect());
         }
-        // The log gives files back in the background.
+        // Segments are removed in the background.
         let begun = Instant::now();
         while segments(&disk).len() >= 12 {
             assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", disk.names(FOLDER));

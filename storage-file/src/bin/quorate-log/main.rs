@@ -7,15 +7,15 @@
 //! quorate-log export FOLDER            the live entries, one JSON object a line
 //! ```
 //!
-//! In the folder of a host, `verify` checks all groups; `inspect` and `export` show the one named by `--group`.
+//! In the data directory of a host, `verify` checks all groups. `inspect` and `export` show the group named by `--group`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_storage_file::tool::Command;
 
-/// Examines the log of a stopped node. Changes nothing. Ends with 0 if the log is sound, with 1 if it is refused, with 2 if it cannot be
-/// examined.
+/// Examines the log of a stopped node without changing it. Exits with 0 if the log is intact, 1 if a node would reject it, and 2 if it
+/// cannot be examined.
 #[derive(Parser)]
 #[command(name = "quorate-log", version)]
 struct Arguments {

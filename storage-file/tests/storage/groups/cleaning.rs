@@ -1,4 +1,4 @@
-//! Old segments are freed, whatever the groups do or leave undone.
+//! Tests log cleaning: old segments of a shared log are freed even if groups are idle or never compact.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,9 +10,10 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use super::host::*;
 use crate::harness::*;
 
+/// Group that writes and compacts continuously.
 const BUSY: u32 = 100;
 
-/// Has the busy group write so much, and returns the most segments that there were, the spare included.
+/// Lets the busy group write `kibibytes` KiB. Returns the peak number of segments, including the spare.
 fn most_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize {
     let counts = (0..kibibytes / 4).map(|_| {
         host.churn(BUSY, 4);
@@ -30,7 +31,7 @@ fn idle_groups_pin_no_segment() {
         host.write(group, put(own(group)));
         host.write(group, vote(group.into()));
     }
-    // One need not even run.
+    // A stopped group must not pin a segment either.
     host.running.remove(&3);
     let most = most_segments(&mut host, &disk, 400);
     assert!(most <= 4 && disk.bytes(segment(25)).is_none(), "{most}: {:?}", segments(&disk));
@@ -78,7 +79,7 @@ fn groups_that_compact_together_leave_all_their_files_for_reuse() {
     let before = segments(&disk).len();
     [1, 2].into_iter().for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
     let kept = disk.names(FOLDER).iter().filter(|name| name.ends_with(".recycled.new")).count();
-    // The first segment is a short file, of no use as a spare.
+    // The first segment is too short to be recycled.
     assert!(kept >= 7 && kept + segments(&disk).len() <= before, "{kept} of {before}");
 }
 
@@ -95,7 +96,7 @@ fn a_large_group_that_never_compacts_is_copied_even_if_an_entry_is_longer_than_a
     assert_eq!(Host::on(&disk).entries(2).unwrap(), kept);
 }
 
-/// Returns how many segments were ever begun for a group that keeps 90 entries of this size.
+/// Returns the number of segments ever started for a group that keeps 90 entries of `bytes` bytes.
 fn segments_begun_for(bytes: usize) -> u64 {
     let disk = SimulatedDisk::new(4);
     let mut host =
@@ -107,18 +108,18 @@ fn segments_begun_for(bytes: usize) -> u64 {
 
 #[test]
 fn a_log_that_is_mostly_alive_is_not_copied() {
-    // Three to a segment, besides the first segment and the spare.
+    // 30 segments of 3 entries each, plus segment 1 and the spare.
     assert_eq!(segments_begun_for(16_000), 32);
 }
 
-/// Each takes less than half of a segment, and no second one fits.
+/// Each entry takes less than half of a segment, but no second entry fits.
 #[test]
 fn entries_that_fill_segments_badly_are_not_copied_again_and_again() {
     let begun = segments_begun_for(28_000);
     assert!(begun < 4 * 90, "{begun}");
 }
 
-/// Files that cannot be removed must not be answered with ever more copies.
+/// Segments that cannot be removed must not trigger more and more copies.
 #[test]
 fn copying_ends_although_no_segment_can_be_removed() {
     let (disk, plan) = (SimulatedDisk::new(5), FaultPlan::default());
@@ -135,7 +136,7 @@ fn copying_ends_although_no_segment_can_be_removed() {
     assert!(disk.bytes(segment(1)).is_some() && count < 70, "{count}");
 }
 
-/// The disk has room for fewer segments than are allowed.
+/// The disk has space for fewer segments than `shared_segments_max`.
 #[test]
 fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
@@ -155,7 +156,7 @@ fn a_copy_for_which_there_is_no_room_holds_up_no_compaction() {
     let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
     let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
     host.write(1, put([entry(1, 1, 20_000)]));
-    // The disk fills up just when the entry is read for its copy, which needs more than a segment.
+    // Fill the disk just when the entry is read for its copy, which needs more than a segment.
     let (filling, is_full) = (plan.clone(), Arc::new(AtomicBool::new(false)));
     let has_filled = is_full.clone();
     plan.listen(move |operation, _| {
@@ -189,7 +190,7 @@ fn on_a_full_disk_small_groups_are_copied_only_once_all_fit() {
     assert_eq!(host.entries(6).unwrap(), [entry(1, 1, 1_200)]);
 }
 
-/// Each start begins a segment, because the groups alone fill more than half of one.
+/// Each start begins a new segment, because the checkpoint of the groups fills more than half of a segment.
 #[test]
 fn starts_alone_do_not_let_the_folder_grow() {
     let disk = SimulatedDisk::new(8);

@@ -1,4 +1,4 @@
-//! The log of one group keeps all promises of a log, while other groups write between its batches.
+//! Runs the `LogStorage` and `SnapshotStorage` conformance suites on one group's log, while another group writes between its batches.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,10 +14,10 @@ use testkit::conformance;
 use super::host::small;
 use crate::harness::*;
 
-/// A group's log with its storage, and a neighbour that writes other entries at the same indices.
+/// A group's log with its shared storage, and a neighbour group that writes other entries at the same indices.
 struct Tenant {
     group: GroupId,
-    /// Its own, and the neighbour's.
+    /// Logs of the group under test and of the neighbour.
     attached: Option<[GroupLog; 2]>,
     logs: SharedFileLog,
 }
@@ -51,7 +51,7 @@ impl LogStorage for Tenant {
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        // The group must learn of a failure from its own log.
+        // Ignore the result: the group must get a failure from its own log.
         drop(self.logs.poll_work(cx, &mut Vec::new()));
         self.attached.as_mut().unwrap()[0].poll_durable(cx)
     }
@@ -65,7 +65,7 @@ impl LogStorage for Tenant {
     }
 }
 
-/// A new disk, with the threads of production.
+/// Creates a disk, and returns a function that opens the log of `group` on it with background threads.
 fn fresh(group: u32) -> impl FnMut() -> Tenant {
     let disk = SimulatedDisk::new(1);
     move || Tenant::open(disk.folder(FOLDER), small().inline(false), group).unwrap()

@@ -1,4 +1,4 @@
-//! Folders of a single node and of a host: which program opens which, and what becomes of a damaged one.
+//! Tests which data directories `FileLog` and `SharedFileLog` accept, and the recovery modes on a shared log.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use super::host::*;
 use crate::harness::*;
 
-/// The versions that a reader of the segments must know.
+/// Returns the minimum reader versions in the segment headers.
 fn versions(disk: &SimulatedDisk) -> BTreeSet<u8> {
     let files = segments(disk).into_iter().filter_map(|path| disk.bytes(path));
     files.filter(|bytes| bytes.starts_with(b"QRMWAL")).map(|bytes| bytes[10]).collect()
@@ -50,7 +50,7 @@ fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
     };
     Host::on(&disk).write(7, vote(1));
     is_refused();
-    // A single node would forget which ids were used.
+    // The directory stays rejected after the group is removed, because a single node would lose the removal counter.
     let mut host = Host::on(&disk);
     host.remove(7);
     host.churn(0, 80);
@@ -59,7 +59,7 @@ fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
     is_refused();
 }
 
-/// Groups 0 to 2 with an entry and a snapshot each. Returns the offset of a byte of group 2's entry, in segment 2.
+/// Writes entries and a snapshot for the groups 0 to 2. Returns the offset in segment 2 of a byte in an entry of group 2.
 fn three_groups(disk: &SimulatedDisk) -> usize {
     let mut host = Host::on(disk);
     for group in 0..3 {

@@ -1,5 +1,5 @@
-//! Random histories of several groups, with a fault at every operation of the disk. Afterwards the folder holds what a simple model
-//! holds after some number of the steps, all acknowledged ones among them.
+//! Model test: random histories of several groups, with a fault at every disk operation. After recovery the directory must match the
+//! model after some prefix of the steps, and the prefix must include all acknowledged steps.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
@@ -16,22 +16,23 @@ use testkit::conformance::Model;
 use super::host::{Host, small, snapshot_folders};
 use crate::harness::*;
 
-/// It writes at the start and never again, so its entries outlive their segment only as copies.
+/// Group that writes only at the beginning, so its entries outlive their segment only by being copied forward.
 const IDLE: u32 = 9;
 const BUSY: [u32; 4] = [0, 1, 2, u32::MAX - 1];
-/// Enough to outlast every full disk of these tests.
+/// Number of polls that outlasts every full-disk period in these tests.
 const POLLS_MAX: usize = 50;
 
+/// One action of a history, with the group that it applies to.
 enum Step {
     Create(u32),
     Write(u32, Batch),
     Remove(u32),
-    /// The group stops, without waiting for its batches, and starts again.
+    /// Stops the group without waiting for its batches, and starts it again.
     Restart(u32),
     Snapshot(u32),
 }
 
-/// The logs by group: the step that created each, and its content.
+/// Model of the shared log: for each group, the step that created its log, and the log's content.
 #[derive(Clone)]
 struct Folded(BTreeMap<u32, (usize, Model)>);
 
@@ -54,6 +55,7 @@ impl Folded {
     }
 }
 
+/// Generates `count` random steps.
 fn history(seed: u64, count: usize) -> Vec<Step> {
     let mut dice = Prng(seed);
     let first = put([entry(1, 1, 30), entry(2, 1, 30)]);
@@ -80,20 +82,21 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
     steps
 }
 
-/// What will show that a step is durable.
+/// Handle for checking whether a step is durable.
 enum Receipt {
     Batch(u32, u64),
     Removal(LogRemoval),
 }
 
-/// A history, and what the processes that went through it were told.
+/// Execution of a history across several process incarnations.
 #[derive(Clone)]
 struct Run<'a> {
     steps: &'a [Step],
-    /// So many steps are acknowledged, or were found at a start.
+    /// Number of steps that were acknowledged, or recovered at a start.
     acked: usize,
-    /// By the step that created a log: its id, and the step of its last finished snapshot.
+    /// Store ID of each log, keyed by the step that created the log.
     stores: BTreeMap<usize, StoreId>,
+    /// Step of each log's last finished snapshot, keyed by the step that created the log.
     snapshots: BTreeMap<usize, usize>,
     dice: Prng,
 }
@@ -103,7 +106,8 @@ impl<'a> Run<'a> {
         Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), dice: Prng(seed) }
     }
 
-    /// One process: checks what it finds, and goes on for at most `count` steps, or until the disk fails. Undamaged logs are never refused.
+    /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until the disk fails. Panics if the log is
+    /// rejected as damaged.
     fn live(&mut self, folder: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
         let lived = Host::open_in(folder, small()).and_then(|mut host| {
             let logs = self.check(&mut host)?;
@@ -119,13 +123,13 @@ impl<'a> Run<'a> {
         lived
     }
 
-    /// Finds the number of steps that the folder holds. From now on they count as acknowledged.
+    /// Finds the prefix of steps that matches the recovered state, and returns its model. Those steps count as acknowledged from now on.
     fn check(&mut self, host: &mut Host) -> Result<Folded, StorageError> {
         let mut found = BTreeMap::new();
         for group in host.groups().into_iter().chain([0]) {
             found.insert(group, (host.start(group)?.recovered.clone(), host.entries(group)?));
         }
-        // Group 0 exists from the start.
+        // Group 0 always exists.
         self.acked = self.acked.max(1);
         let mut logs = Folded::of(&self.steps[..self.acked]);
         let difference = |logs: &Folded| {
@@ -161,6 +165,7 @@ impl<'a> Run<'a> {
         Ok(logs)
     }
 
+    /// Executes `steps` on the host and on the model `logs`, and waits until they are durable.
     fn go(&mut self, host: &mut Host, mut logs: Folded, steps: Range<usize>) -> Result<(), StorageError> {
         let (mut waiting, mut unpolled) = (VecDeque::new(), 0);
         for at in steps {
@@ -204,7 +209,7 @@ impl<'a> Run<'a> {
             }
             if unpolled == 0 {
                 self.poll(host, &mut waiting)?;
-                // Now and then a write that goes over several segments.
+                // Sometimes let a write group span several segments.
                 let most = if self.dice.below(6) == 0 { 30 } else { 4 };
                 unpolled = 1 + self.dice.below(most);
             }
@@ -213,6 +218,7 @@ impl<'a> Run<'a> {
         self.settle(host, &mut waiting)
     }
 
+    /// Lets the storage write, and acknowledges the durable steps at the front of `waiting`.
     fn poll(
         &mut self,
         host: &mut Host,
@@ -247,7 +253,7 @@ impl<'a> Run<'a> {
         panic!("step {} never becomes durable", waiting[0].0)
     }
 
-    /// Goes through the rest on a sound disk, and finds all of it after a crash.
+    /// Executes the remaining steps without faults, and checks that all steps survive a crash.
     fn finish(&mut self, disk: &SimulatedDisk) {
         let host = self.live(disk.folder(FOLDER), usize::MAX).unwrap();
         disk.crash();
@@ -260,7 +266,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Stops a group. It is never told what becomes of its batches.
+/// Stops a group and discards its receipts, because a stopped group gets no acknowledgements.
 fn stop(host: &mut Host, group: u32, waiting: &mut VecDeque<(usize, Receipt)>) {
     waiting.retain(|(_, receipt)| !matches!(receipt, Receipt::Batch(of, _) if *of == group));
     host.running.remove(&group);
@@ -281,7 +287,7 @@ fn a_history_has_all_that_these_tests_are_about() {
     );
 }
 
-/// Interrupts every `stride`th operation, and then the recovery from that, twice.
+/// Cuts the power at every `stride`-th operation, applies `interrupt`, and then interrupts the recovery twice.
 fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
     let steps = history(seed, STEPS);
     for operation in (1..).step_by(stride) {
@@ -322,7 +328,7 @@ fn what_a_start_finds_after_a_kill_at_any_operation_outlives_the_power() {
     (10..13).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::kill));
 }
 
-/// Lets the n-th operation of a kind fail, for every `stride`th n. Returns how often that ended the process.
+/// Fails the n-th `operation`, for every `stride`-th n. Returns the number of runs in which the log failed.
 fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
     let (steps, mut ended) = (history(seed, STEPS), 0);
     for nth in (1..).step_by(stride) {
@@ -356,7 +362,7 @@ fn a_failure_of_any_operation_loses_nothing_of_any_group() {
     for (seed, (operation, failure, least)) in (20..).zip([
         (Operation::Write, Failure::Error(other), 30),
         (Operation::Write, Failure::ShortWrite(other), 30),
-        // That is waited out, unless it comes while the log is opened.
+        // A write to a full disk is retried, except while the log is being opened.
         (Operation::Write, Failure::ShortWrite(full), 1),
         (Operation::Write, Failure::Error(full), 1),
         (Operation::Sync, Failure::Error(other), 30),
@@ -370,7 +376,7 @@ fn a_failure_of_any_operation_loses_nothing_of_any_group() {
     }
 }
 
-/// The disk fills up before every `stride`th step, and has room again after some refused writes.
+/// Fills the disk before every `stride`-th step. Space returns after some rejected writes.
 fn fill_everywhere(seed: u64, stride: usize) {
     let steps = history(seed, STEPS);
     for full_at in (1..STEPS).step_by(stride) {

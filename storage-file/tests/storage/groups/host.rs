@@ -1,4 +1,4 @@
-//! [`Host`]: drives [`SharedFileLog`] as a host does, without a runtime.
+//! [`Host`]: a test driver that uses [`SharedFileLog`] as a real host does, without an async runtime.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,12 +17,12 @@ use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};
 
 use crate::harness::*;
 
-/// Few small segments, so that even short tests free many; and one thread, so that they go the same way each time.
+/// Returns a configuration with few small segments, so that short tests free many segments, and inline I/O for determinism.
 pub(crate) fn small() -> FileLogConfig {
     FileLogConfig::default().segment_bytes(16 << 10).shared_segments_max(2).inline(true)
 }
 
-/// A group that runs.
+/// A started group.
 pub(crate) struct Running {
     pub(crate) log: GroupLog,
     pub(crate) recovered: Recovered,
@@ -30,11 +30,12 @@ pub(crate) struct Running {
     durable: u64,
 }
 
+/// An attached [`SharedFileLog`] and the logs of its started groups.
 pub(crate) struct Host {
     pub(crate) running: BTreeMap<u32, Running>,
     pub(crate) logs: SharedFileLog,
     pub(crate) recovered: RecoveredGroups,
-    /// Every group that was reported overdue, as often as it was.
+    /// Groups that the storage asked for a snapshot, once per request.
     pub(crate) overdue: Vec<GroupId>,
 }
 
@@ -49,11 +50,12 @@ impl Host {
         Ok(Self { running: BTreeMap::new(), logs, recovered, overdue: Vec::new() })
     }
 
+    /// Opens the storage on a simulated disk.
     pub(crate) fn on(disk: &SimulatedDisk) -> Self {
         Self::open_in(disk.folder(FOLDER), small()).unwrap()
     }
 
-    /// On a real disk.
+    /// Opens the storage in a real directory.
     pub(crate) fn at(path: &Path) -> Self {
         Self::open_in(Arc::new(RealFolder::open(path).unwrap()), small()).unwrap()
     }
@@ -62,7 +64,7 @@ impl Host {
         self.logs.groups().iter().map(|group| group.0).collect()
     }
 
-    /// Starts a group, unless it runs.
+    /// Starts a group unless it is running.
     pub(crate) fn start(&mut self, group: u32) -> Result<&mut Running, StorageError> {
         if !self.running.contains_key(&group) {
             let mut log = self.logs.log(GroupId(group))?;
@@ -72,13 +74,13 @@ impl Host {
         Ok(self.running.get_mut(&group).unwrap())
     }
 
-    /// Starts a group anew, and returns what it finds.
+    /// Restarts a group, and returns its recovered state.
     pub(crate) fn restart(&mut self, group: u32) -> Recovered {
         self.running.remove(&group);
         self.start(group).unwrap().recovered.clone()
     }
 
-    /// Submits a batch, and returns its number.
+    /// Submits a batch, and returns its sequence number.
     pub(crate) fn submit(&mut self, group: u32, batch: Batch) -> Result<u64, StorageError> {
         let running = self.start(group)?;
         running.submitted += 1;
@@ -86,11 +88,12 @@ impl Host {
         Ok(running.submitted)
     }
 
+    /// Polls the storage once, which writes the queued batches in inline mode.
     pub(crate) fn work(&mut self) -> Result<(), StorageError> {
         self.logs.poll_work(&mut no_waker(), &mut self.overdue)
     }
 
-    /// The last batch of a running group that is reported durable.
+    /// Polls a running group, and returns its last durable sequence number.
     pub(crate) fn durable(&mut self, group: u32) -> Result<u64, StorageError> {
         let running = self.running.get_mut(&group).unwrap();
         if let Poll::Ready(seq) = running.log.poll_durable(&mut no_waker()) {
@@ -108,7 +111,7 @@ impl Host {
         assert_eq!(self.durable(group).unwrap(), seq);
     }
 
-    /// Has a group write about so many KiB, of which it keeps nothing.
+    /// Writes about `kibibytes` KiB to a group, and compacts each entry immediately.
     pub(crate) fn churn(&mut self, group: u32, kibibytes: u64) {
         let first = self.restart(group).outline.last().0 + 1;
         for index in first..first + kibibytes {
@@ -118,7 +121,7 @@ impl Host {
         }
     }
 
-    /// Removes a log durably.
+    /// Removes a group's log durably.
     pub(crate) fn remove(&mut self, group: u32) {
         self.running.remove(&group);
         let removal = self.logs.remove(GroupId(group));
@@ -137,7 +140,7 @@ impl Host {
         block_on(writer.finish())
     }
 
-    /// The state in the newest snapshot.
+    /// Returns the content of the group's newest snapshot.
     pub(crate) fn snapshot(&mut self, group: u32) -> Result<Option<Vec<u8>>, StorageError> {
         let Some(reader) = block_on(self.start(group)?.log.snapshots().latest())? else { return Ok(None) };
         Ok(Some(block_on(reader.read_at(0, 1 << 16))?.to_vec()))
@@ -153,12 +156,13 @@ pub(crate) fn vote(number: u64) -> Batch {
     [hard_state(number)].into_iter().collect()
 }
 
-/// The names of the groups' folders of snapshots.
+/// Returns the names of the groups' snapshot directories.
 pub(crate) fn snapshot_folders(disk: &SimulatedDisk) -> Vec<String> {
     disk.folder(FOLDER).folder("snapshots").unwrap().folders().unwrap()
 }
 
-/// Two processes of a host, with all there is in the format. Group 9 is idle, 3 is removed, and 2 is removed and created again.
+/// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle, group 3 is removed, and group 2 is removed
+/// and recreated.
 pub(crate) fn write_groups(open: impl Fn() -> Host) {
     for process in 0..2 {
         let mut host = open();

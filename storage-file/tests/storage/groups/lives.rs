@@ -1,4 +1,4 @@
-//! A group's log is created, removed, and created again.
+//! Tests creating, removing and recreating a group's log.
 
 use consensus_api::{GroupId, GroupStorage, LogStorage, LogSummary, StorageError};
 use futures::FutureExt;
@@ -91,7 +91,7 @@ fn a_snapshot_that_was_finished_before_its_log_was_written_stays_until_the_log_i
     let mut host = Host::on(&disk);
     host.write(1, vote(1));
     host.running.remove(&1);
-    // The id of the next log counts this removal, which the crash undoes.
+    // The next log's store ID counts this removal, which the crash undoes.
     drop(host.logs.remove(GroupId(1)));
     host.take_snapshot(7, 3, b"first").unwrap();
     let store = host.restart(7).store;

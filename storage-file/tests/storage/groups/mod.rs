@@ -1,4 +1,4 @@
-//! The logs of many groups in one folder.
+//! Tests of `SharedFileLog`: the logs of many groups in one directory.
 
 mod cleaning;
 mod conformance;

@@ -1,4 +1,4 @@
-//! What the groups share, and what they do not.
+//! Tests that groups share writes, syncs and failures, and that their entries stay separate.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -43,7 +43,7 @@ fn neighbours_on_disk_with_the_same_indices_are_not_mixed_up() {
         (0..3).for_each(|group| drop(host.submit(group, put([own(group)[at].clone()]))));
     }
     host.work().unwrap();
-    // As written, as recovered, and as the first start has rewritten it.
+    // Check 3 states: as written, as recovered, and as rewritten by the first start.
     for _ in 0..3 {
         assert!((0..3).all(|group| host.entries(group).unwrap() == own(group)));
         disk.crash();
@@ -85,7 +85,7 @@ fn a_failed_sync_ends_every_log_with_its_words() {
     assert!(removal.now_or_never().unwrap().is_err());
 }
 
-/// Nobody polls unless woken, and the groups and the storage are in different threads.
+/// The groups and the storage run on different threads and poll only when woken, so a lost wake-up hangs the test.
 #[test]
 fn groups_in_threads_of_their_own_are_woken_and_lose_nothing() {
     let disk = SimulatedDisk::new(5);
@@ -120,7 +120,7 @@ fn groups_in_threads_of_their_own_are_woken_and_lose_nothing() {
     assert_eq!(host.entries(9).unwrap(), [entry(1, 9, 20)]);
 }
 
-/// What a new segment repeats of them is longer than the short segment that follows a start.
+/// The checkpoint of all groups is larger than the short segment that follows a start.
 #[test]
 fn ten_thousand_groups_share_a_few_files() {
     const GROUPS: u32 = 10_000;
