@@ -1,12 +1,6 @@
 //! [`FileLogConfig`] and [`RecoveryMode`]: the configuration of a file log.
 
-use consensus_api::options;
-
-use crate::log::FileLogOptions;
-use crate::segment;
-use crate::validation::RecoveryMode;
-
-const SEGMENT_BYTES_MIN: u64 = 2 * segment::HEADER_BYTES;
+use consensus_api::{StoreId, options};
 
 options! {
     /// Configuration of a [`FileLog`](crate::FileLog) or a [`SharedFileLog`](crate::SharedFileLog). Start from the default and use the
@@ -46,10 +40,43 @@ impl FileLogConfig {
     }
 }
 
-impl From<FileLogOptions> for FileLogConfig {
-    fn from(options: FileLogOptions) -> Self {
-        let FileLogOptions { segment_bytes, inline, confirmed } = options;
-        let segment_bytes = segment_bytes.max(SEGMENT_BYTES_MIN);
-        Self { segment_bytes, inline, confirmed, ..Self::default() }
+/// The operator's decision about a log that would be rejected at startup. Each error about a damaged log names the store ID.
+///
+/// A node that loses its votes or acknowledgements can make the cluster lose committed entries: the node may vote for 2 leaders in one
+/// term, or promise the same slot twice. Replicating the log again does not help, because the log does not contain votes. Only a
+/// **membership change** helps. Once a membership without the node is committed, the node's earlier votes no longer count. When the node
+/// is added again, it cannot vote until it holds the whole log. A damaged, lost or outdated log must therefore never be replaced by an
+/// empty log without such a change. With [`Quarantine`](Self::Quarantine), the cluster makes that change.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub enum RecoveryMode {
+    /// Accepts only an intact log in its original directory. The default.
+    #[default]
+    Strict,
+    /// Accepts a directory that was moved or copied. The directory must hold the node's newest state, and no other copy may ever be used
+    /// again.
+    AcceptMoved,
+    /// Lets a node with a damaged log rejoin the cluster automatically, without the log's content. All files but the snapshots are
+    /// renamed to `*.aside`, and the node starts a new store in quarantine. The node cannot vote, and its messages do not count, until
+    /// the cluster has readmitted it and the leader has replicated everything to it. Readmission requires a majority without this node,
+    /// and an engine that supports membership changes.
+    ///
+    /// This mode can be set permanently. Each start then reads the whole log instead of only its summary.
+    Quarantine,
+    /// **Unsafe.** Truncates the log of the given store before the first damage. Later votes, promises and entries are lost although they
+    /// were acknowledged: the cluster may lose acknowledged writes, and its members may diverge permanently. Use this mode to save what
+    /// is left after the loss of a majority, and remove it after one start. The truncated data is kept in `*.aside` files.
+    UnsafeTruncate(StoreId),
+    /// Former name of [`UnsafeTruncate`](Self::UnsafeTruncate), with the same effect.
+    #[deprecated(note = "use `UnsafeTruncate`")]
+    #[doc(hidden)]
+    UnsafeCut(StoreId),
+}
+
+impl RecoveryMode {
+    /// Returns whether this mode allows truncating a damaged log of `store`.
+    #[allow(deprecated, reason = "the former name does the same")]
+    pub(crate) fn truncates(self, store: StoreId) -> bool {
+        matches!(self, Self::UnsafeTruncate(named) | Self::UnsafeCut(named) if named == store)
     }
 }

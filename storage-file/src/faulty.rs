@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::disk::{File, Folder, Lock, Volume};
-use crate::shared::lock;
+use crate::mutex::lock;
 
 /// Kind of file operation that can be made to fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 use consensus_api::{Entry, GroupId, LogSummary, NodeId, Op, StartError, StorageError, StoreId};
 
-use crate::copy_guard;
+use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
+use crate::format::copy_guard;
+use crate::format::identity::{self, Owner};
+use crate::format::operation::{LogId, LogOp, Placed};
+use crate::format::segment::{self, Segment};
 use crate::groups;
-use crate::identity::{self, Owner};
+use crate::index::logs::Logs;
 use crate::log::LOCK;
-use crate::logs::Logs;
-use crate::operation::{LogId, LogOp, Placed};
-use crate::read_only::ReadOnlyFolder;
 use crate::reader;
+use crate::recovery::read_buffer::Window;
+use crate::recovery::scan::{Scan, Stop};
 use crate::recovery::{self, RecoveredLog};
-use crate::scan::{Scan, Stop};
-use crate::segment::{self, Segment};
 use crate::snapshots::{self, SnapshotFolder};
-use crate::validation;
-use crate::window::Window;
+use crate::startup::validation;
 
 /// A log that is open for read-only inspection.
 pub struct Inspection {
@@ -177,7 +177,8 @@ impl Inspection {
                 let next = opened.peek().and_then(|next| next.as_ref().ok()?.as_ref());
                 walk_batches(
                     &*self.folder,
-                    (&segment, group),
+                    &segment,
+                    group,
                     next.map(|next| next.header.prev_end),
                     &mut each,
                 )?;
@@ -198,7 +199,7 @@ impl Inspection {
         let folder = &*self.folder;
         let found = look(folder, &mut progress);
         let Found { owner, copied, recovery } =
-            found.or_else(|refusal| Err(validation::naming(refusal, validation::store_of(folder)?)))?;
+            found.or_else(|refusal| Err(segment::with_store_id(refusal, validation::store_of(folder)?)))?;
         for (id, log) in recovery.logs.iter() {
             let of_group = (id != LogId::FIRST).then(|| groups::folder_name(id, owner.store));
             let newest = snapshots::verify(&SnapshotFolder::new(self.folder.clone(), of_group))?;
@@ -283,7 +284,8 @@ fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, Sto
 /// segment.
 fn walk_batches(
     folder: &dyn Folder,
-    (segment, group): (&Segment, GroupId),
+    segment: &Segment,
+    group: GroupId,
     end: Option<u64>,
     each: &mut impl FnMut(Part) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {

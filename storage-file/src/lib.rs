@@ -21,7 +21,7 @@
 //! })?;
 //! let next = recovered.outline.last().next();
 //! let entry = Entry::noop(Generation::new(1, NodeId(1)), next);
-//! log.submit_and_wait(WriteSeq(1), [Op::Put(entry)].into_iter().collect())?; // it is durable now
+//! log.submit_and_wait(WriteSeq(1), [Op::Put(entry)].into_iter().collect())?; // the entry is durable now
 //! # assert_eq!(next, Index(1));
 //! # Ok(())
 //! # }
@@ -30,13 +30,13 @@
 //! # Files
 //!
 //! ```text
-//! LOCK                      keeps a second process out
-//! IDENTITY                  cluster, node, engine, store id, format version; written once
-//! PLACE                     tells a copied folder from the original
-//! 0000000000000001.wal      segments, oldest first: batches of changes, each under checksums
-//! 0000000000000002.wal      the last one is written; one more may be a spare
-//! snapshots/….snap           the newest snapshot
-//! snapshots/7-…/….snap       that of group 7, on a host
+//! LOCK                      excludes other processes
+//! IDENTITY                  cluster, node, engine, store ID, format version; written once
+//! PLACE                     detects copies of the directory
+//! 0000000000000001.wal      segments, oldest first: checksummed batches of operations
+//! 0000000000000002.wal      the current segment; a preallocated spare may follow
+//! snapshots/….snap          the newest snapshot
+//! snapshots/7-…/….snap      the newest snapshot of group 7, on a host
 //! ```
 //!
 //! `docs/log-format.md` specifies the encoding.
@@ -44,8 +44,8 @@
 //! # How a write becomes durable
 //!
 //! ```text
-//! submit: encode ─► queue ─► log thread: take all that is queued ─► headers ─► one write ─► one sync ─► index
-//!                                                                                ─► wake the owner, once
+//! submit: encode ─► queue ─► writer thread: take all queued batches ─► headers ─► one write ─► one sync ─► index
+//!                                                                                      ─► wake the polling task once
 //! ```
 //!
 //! A batch is encoded on submission, while its entries are in the CPU cache. Batches that queue up during a sync are written together:
@@ -115,58 +115,37 @@
 //! * `startup`: validates the directory, applies the recovery mode, and starts the writer.
 //! * `log`, `groups`, `inspect`, `tool`: the public interfaces.
 
-mod aside;
-mod attach;
-mod batch;
+mod compat;
 mod config;
-mod contents;
-mod copy_guard;
 pub mod disk;
-mod extents;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod faulty;
+mod format;
 mod groups;
-mod identity;
+mod index;
 #[cfg(feature = "tool")]
 pub mod inspect;
 mod io_thread;
 mod log;
-mod logs;
-mod operation;
-mod parts;
-mod queue;
-#[cfg(feature = "tool")]
-mod read_only;
+mod mutex;
 mod reader;
 mod recovery;
-mod recycled;
-mod scan;
-mod segment;
 mod shared;
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod simulated;
-mod snapshot_file;
 mod snapshots;
-mod spare;
+mod startup;
 #[cfg(feature = "tool")]
 pub mod tool;
-mod validation;
-mod window;
-mod write_group;
-mod writer;
-mod writer_thread;
-
-pub use config::FileLogConfig;
-pub use groups::{GroupLog, SharedFileLog};
-pub use log::{FileLog, FileLogOptions};
-pub use reader::FileReader;
-pub use snapshots::FileSnapshots;
-#[allow(deprecated, reason = "the former name")]
-pub use validation::Confirmed;
-pub use validation::RecoveryMode;
+mod write;
 
 #[doc(hidden)]
-#[deprecated(note = "use `SharedFileLog`")]
-pub type FileLogs = SharedFileLog;
+#[allow(deprecated, reason = "released programs use these names")]
+pub use compat::{Confirmed, FileLogOptions, FileLogs};
+pub use config::{FileLogConfig, RecoveryMode};
+pub use groups::{GroupLog, SharedFileLog};
+pub use log::FileLog;
+pub use reader::FileReader;
+pub use snapshots::FileSnapshots;

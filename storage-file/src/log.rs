@@ -11,39 +11,21 @@ use consensus_api::{
     Batch, DiskSpace, Identity, LogStorage, Op, Recovered, SnapshotStorage, StorageError, WriteSeq, record,
 };
 
-use crate::attach;
 use crate::config::FileLogConfig;
 use crate::disk::{Folder, Lock, RealFolder};
-use crate::identity;
+use crate::format::identity;
+use crate::format::operation::LogId;
 use crate::io_thread::{IoThread, guard};
-use crate::operation::LogId;
-use crate::queue::Queue;
 use crate::reader::FileReader;
-use crate::recycled::Recycled;
 use crate::snapshots::{FileSnapshots, SnapshotFolder};
-use crate::validation::RecoveryMode;
-use crate::writer::Resources;
-use crate::writer_thread::WriterThread;
+use crate::startup;
+use crate::write::queue::Queue;
+use crate::write::recycled::Recycled;
+use crate::write::writer::Resources;
+use crate::write::writer_thread::WriterThread;
 
 /// Maximum total size of the entries in one batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
-
-/// Former configuration of a [`FileLog`]. Programs set every field, so no field can be added. [`FileLogConfig`] has all options.
-#[derive(Clone, Copy, Debug)]
-pub struct FileLogOptions {
-    /// Size of a segment file in bytes: 64 MiB by default. Values below 8 KiB are raised to 8 KiB.
-    pub segment_bytes: u64,
-    /// Runs all file I/O on the polling thread, for deterministic simulation. Off by default.
-    pub inline: bool,
-    /// Recovery mode. [`RecoveryMode::Strict`] by default.
-    pub confirmed: RecoveryMode,
-}
-
-impl Default for FileLogOptions {
-    fn default() -> Self {
-        Self { segment_bytes: 64 << 20, inline: false, confirmed: RecoveryMode::Strict }
-    }
-}
 
 /// A durable write-ahead log in a directory. The [crate documentation](crate) describes its guarantees.
 ///
@@ -67,12 +49,7 @@ impl FileLog {
     /// # Errors
     /// [`StorageError::Locked`] if another process has the log open; [`StorageError::Io`] if the directory cannot be created.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::open_with(path, FileLogOptions::default())
-    }
-
-    /// Former form of [`open_with_config`](Self::open_with_config).
-    pub fn open_with(path: impl AsRef<Path>, options: FileLogOptions) -> Result<Self, StorageError> {
-        Self::open_with_config(path, options.into())
+        Self::open_with_config(path, FileLogConfig::default())
     }
 
     /// Opens and locks the log in the directory `path`, with `config`. Creates the directory if it is missing.
@@ -84,11 +61,6 @@ impl FileLog {
         let folder = RealFolder::open_with(path, config.owner_only)
             .map_err(StorageError::io("cannot create the folder", path))?;
         Self::open_in_with_config(Arc::new(folder), config)
-    }
-
-    /// Former form of [`open_in_with_config`](Self::open_in_with_config).
-    pub fn open_in(folder: Arc<dyn Folder>, options: FileLogOptions) -> Result<Self, StorageError> {
-        Self::open_in_with_config(folder, options.into())
     }
 
     /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with `config`.
@@ -160,7 +132,7 @@ impl FileLog {
         }
         let resources = self.resources.clone();
         let (writer, recovered) = guard(self.resources.folder.path(), || {
-            attach::attach(resources, self.config, (identity, takes_groups))
+            startup::attach(resources, self.config, identity, takes_groups)
         })?;
         self.writer_thread = Some(if self.config.inline {
             WriterThread::inline(writer, &self.queue, &self.resources.shared)

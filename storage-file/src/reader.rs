@@ -14,14 +14,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{Entry, Index, LogReader, StorageError};
 
-use crate::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::disk::{File, Folder, is_out_of_files};
-use crate::extents::{Extent, Extents};
+use crate::format::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
+use crate::format::operation::{self, LogId, Placed, Seed};
+use crate::format::segment::{self, REMEDY, Segment};
+use crate::index::extents::{Extent, Extents};
 use crate::io_thread::IoThread;
-use crate::operation::{self, LogId, Placed, Seed};
-use crate::segment::{REMEDY, Segment};
 use crate::shared::Shared;
-use crate::validation;
 
 /// Number of retries to open an older segment while too many files are open.
 const ATTEMPTS: u32 = 100;
@@ -143,5 +142,5 @@ fn between_operations(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
 fn damaged(extent: &Extent, offset: u64, index: Index, problem: &str) -> StorageError {
     let problem = format!("entry {index} (of {} to {}): {problem}; {REMEDY}", extent.first, extent.last);
     let refusal = StorageError::Corrupt { file: extent.segment.path.clone(), offset, problem };
-    validation::naming(refusal, Some(extent.segment.header.store))
+    segment::with_store_id(refusal, Some(extent.segment.header.store))
 }

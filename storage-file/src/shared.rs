@@ -1,18 +1,14 @@
 //! State shared by the writer, the readers and the task that polls the log: the index, and the durability progress.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
-use crate::logs::Logs;
-use crate::operation::Seed;
-
-/// Locks a mutex and ignores poisoning. No critical section of this crate can panic halfway.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use crate::format::operation::Seed;
+use crate::index::logs::Logs;
+use crate::mutex::lock;
 
 /// State shared by all threads of an open log. No lock is held during file I/O.
 #[derive(Default)]

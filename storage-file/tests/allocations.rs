@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use consensus_api::{Batch, LogStorage, WriteSeq};
-use quorate_storage_file::{FileLog, FileLogOptions};
+use quorate_storage_file::{FileLog, FileLogConfig};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
 
 use harness::{entry, open_at, put};
@@ -42,7 +42,7 @@ fn write(log: &mut FileLog, seq: &mut u64, batches: Vec<Batch>) -> Stats {
 fn appending_allocates_for_batches_never_for_entries() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), FileLogOptions::default()).unwrap();
+    let (mut log, _) = open_at(folder.path(), FileLogConfig::default()).unwrap();
     let (mut seq, mut first) = (0, 1);
     // Warm up, so that reusable buffers are already allocated.
     for (count, entries) in [(20, 256), (200, 1)] {
@@ -68,7 +68,7 @@ fn appending_allocates_for_batches_never_for_entries() {
 fn kept_by(path: &Path) -> usize {
     let region = Region::new(ALLOCATOR);
     // Inline mode: the working memory of a background thread would count as retained.
-    let options = FileLogOptions { inline: true, ..FileLogOptions::default() };
+    let options = FileLogConfig::default().inline(true);
     let _log = open_at(path, options).unwrap();
     let change = region.change();
     change.bytes_allocated.saturating_sub(change.bytes_deallocated)
@@ -81,7 +81,7 @@ fn ten_million_small_commands_are_kept_in_32_mib() {
     let folder = tempfile::tempdir().unwrap();
     let mut kept = Vec::new();
     for part in 0..3 {
-        let (mut log, _) = open_at(folder.path(), FileLogOptions::default()).unwrap();
+        let (mut log, _) = open_at(folder.path(), FileLogConfig::default()).unwrap();
         for first in (part * ENTRIES + 1..=(part + 1) * ENTRIES).step_by(500) {
             let batch = put((first..first + 500).map(|index| entry(index, 1, 16)));
             log.submit(WriteSeq(first), batch).unwrap();

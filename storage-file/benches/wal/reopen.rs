@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use consensus_api::{Batch, Index, LogStorage, Op, WriteSeq};
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use stats_alloc::Region;
 
 use crate::harness::{durable, open_at};
@@ -39,7 +39,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
             evict();
             let region = Region::new(ALLOCATOR);
             let begin = Instant::now();
-            let (_log, recovered) = open_at(path, FileLogOptions::default()).unwrap();
+            let (_log, recovered) = open_at(path, FileLogConfig::default()).unwrap();
             let open = begin.elapsed().as_secs_f64();
             let change = region.change();
             kept = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
@@ -67,7 +67,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
 }
 
 fn write(path: &Path, payload: usize, entries: u64) {
-    let (mut log, _) = open_at(path, FileLogOptions::default()).unwrap();
+    let (mut log, _) = open_at(path, FileLogConfig::default()).unwrap();
     let body = body(payload);
     for first in (1..=entries).step_by(BATCH as usize) {
         let batch: Batch = (first..first + BATCH).map(|index| Op::Put(entry(index, &body))).collect();

@@ -12,7 +12,7 @@ use consensus_api::{
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::faulty::{FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogOptions};
+use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::clock::Clock;
 use crate::harness::{self, open_in};
@@ -34,7 +34,7 @@ pub(crate) fn entry(index: u64, body: &Bytes) -> Entry {
 /// Returns the encoded size in bytes of a batch of `entries` entries, measured by writing such a batch to a simulated disk.
 pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     let disk = SimulatedDisk::new(1);
-    let options = FileLogOptions { inline: true, ..FileLogOptions::default() };
+    let options = FileLogConfig::default().inline(true);
     let (mut log, _) = open_in(disk.folder(Path::new("log")), options).unwrap();
     let body = body(payload);
     let batch = (1..=entries).map(|index| Op::Put(entry(index, &body))).collect();
@@ -49,7 +49,7 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
 /// Opens a log and writes until its first full-size segment is ready. Returns the log and its last index.
 fn warm(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     let folder = plan.over(Arc::new(RealFolder::open(path).unwrap()));
-    let (mut log, _) = open_in(folder, FileLogOptions::default()).unwrap();
+    let (mut log, _) = open_in(folder, FileLogConfig::default()).unwrap();
     let body = body(256);
     let mut last = 0;
     for _ in 0..20 {

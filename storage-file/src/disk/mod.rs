@@ -2,6 +2,9 @@
 //!
 //! The rest of the crate uses these traits, so it runs unchanged on the simulated disk of the tests, which loses unsynced writes.
 
+#[cfg(feature = "tool")]
+pub(crate) mod read_only;
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -199,7 +202,7 @@ fn or_plainly(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) ->
 const RENUMBERING: [u32; 7] = [
     0x4d44,      // FAT
     0x2011_bab0, // exFAT
-    0x517b, // SMB, in 3 versions
+    0x517b,      // SMB, in 3 versions
     0xff53_4d42,
     0xfe53_4d42,
     0x786f_4256, // VirtualBox shared folders

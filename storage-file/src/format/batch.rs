@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Op};
 
-use crate::operation::{self, LogId, LogOp, Placed, Seed};
+use crate::format::operation::{self, LogId, LogOp, Placed, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
 /// Page size in bytes, and the unit of [`BatchHeader::file_pages`].
@@ -160,7 +160,8 @@ impl Body {
         &mut self,
         header: &BatchHeader,
         mut from: &[u8],
-        (seed, new): (Seed, Seed),
+        seed: Seed,
+        new_seed: Seed,
         out: &mut Vec<u8>,
     ) -> Option<()> {
         let mut names_a_log = false;
@@ -169,13 +170,13 @@ impl Body {
             names_a_log |= matches!(op, Placed::Log(_));
             let at = out.len();
             out.extend_from_slice(&from[..taken]);
-            operation::seed_again(&mut out[at..], new);
+            operation::seed_again(&mut out[at..], new_seed);
             self.count(&out[at..]);
             from = &from[taken..];
         }
         if names_a_log {
             // The next source batch began in group 0, so select group 0 explicitly in the merged batch.
-            self.push_log_op(LogOp::Select(LogId::FIRST), new, out);
+            self.push_log_op(LogOp::Select(LogId::FIRST), new_seed, out);
         }
         Some(())
     }

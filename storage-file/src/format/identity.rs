@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::{Identity, StorageError, StoreId};
 
 use crate::disk::Folder;
-use crate::segment::{self, REMEDY, checksum};
+use crate::format::segment::{self, REMEDY, checksum};
 
 pub(crate) const FILE: &str = "IDENTITY";
 
@@ -22,7 +22,8 @@ const FILE_BYTES_MAX: u64 = 4096;
 pub(crate) fn create(
     folder: &dyn Folder,
     identity: &Identity,
-    (store, is_substitute): (StoreId, bool),
+    store: StoreId,
+    is_substitute: bool,
 ) -> Result<(), StorageError> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MAGIC);

@@ -13,7 +13,8 @@ use consensus_api::{
     },
 };
 
-use crate::extents::EXTENT_BYTES_MAX;
+/// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one small entry.
+pub(crate) const EXTENT_BYTES_MAX: u64 = 16 << 10;
 
 pub(crate) const HEADER_BYTES: usize = 16;
 /// Maximum payload in bytes of an operation that holds several entries. With its header the operation fits into an extent, because a

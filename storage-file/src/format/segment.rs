@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use bytes::{Buf, BufMut};
 use consensus_api::{StorageError, StoreId};
 
-use crate::batch::{self, BatchHeader};
 use crate::disk::{File, Folder};
-use crate::operation::Seed;
-use crate::shared::lock;
+use crate::format::batch::{self, BatchHeader};
+use crate::format::operation::Seed;
+use crate::mutex::lock;
 
 /// Size of the header page in bytes, and the offset of the first batch.
 pub(crate) const HEADER_BYTES: u64 = 4096;
@@ -252,6 +252,14 @@ impl Segment {
 pub(crate) fn damaged(file: PathBuf, problem: &str) -> StorageError {
     let problem = format!("{problem}, so none of the entries in this segment can be read; {REMEDY}");
     StorageError::Corrupt { file, offset: 0, problem }
+}
+
+/// Appends the store ID to the message of a [`StorageError::Corrupt`].
+pub(crate) fn with_store_id(mut error: StorageError, store: Option<StoreId>) -> StorageError {
+    if let (StorageError::Corrupt { problem, .. }, Some(store)) = (&mut error, store) {
+        *problem = format!("{problem} (this is store {store})");
+    }
+    error
 }
 
 /// Remedy that ends every error message about a damaged log.

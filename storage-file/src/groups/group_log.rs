@@ -8,10 +8,10 @@ use consensus_api::{
     Batch, DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
 };
 
+use super::shared_log::{Progress, SharedLog, Waiter};
 use super::snapshots::{self, GroupSnapshots};
-use super::tickets::{Progress, SharedLog, Waiter};
+use crate::format::operation::LogId;
 use crate::log::refusal;
-use crate::operation::LogId;
 use crate::reader::FileReader;
 
 /// The log of one group in a [`SharedFileLog`](crate::SharedFileLog).

@@ -4,8 +4,8 @@
 //! notifies the groups. A sync therefore costs one cross-thread wake-up, regardless of the number of groups.
 
 mod group_log;
+mod shared_log;
 mod snapshots;
-mod tickets;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,14 +19,14 @@ use consensus_api::{
 use futures::channel::oneshot;
 
 pub use self::group_log::GroupLog;
+use self::shared_log::{Progress, SharedLog, Waiter};
 #[cfg(feature = "tool")]
 pub(crate) use self::snapshots::folder_name;
-use self::tickets::{Progress, SharedLog, Waiter};
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
-use crate::identity;
+use crate::format::identity;
+use crate::format::operation::{LogId, LogOp};
 use crate::log::{FileLog, NOT_ATTACHED};
-use crate::operation::{LogId, LogOp};
 
 /// The durable logs of all groups of a host, in one directory.
 ///
@@ -204,7 +204,7 @@ impl GroupStorage for SharedFileLog {
 impl fmt::Debug for SharedFileLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.shared.log.resources.folder.path();
-        f.debug_struct("FileLogs")
+        f.debug_struct("SharedFileLog")
             .field("path", &path)
             .field("groups", &self.logs.len())
             .finish_non_exhaustive()

@@ -11,9 +11,9 @@ use futures::channel::oneshot;
 use futures::task::AtomicWaker;
 
 use super::snapshots::{self, SnapshotFolders};
+use crate::format::operation::{LogId, LogOp};
 use crate::log::{FileLog, NOT_ATTACHED};
-use crate::operation::{LogId, LogOp};
-use crate::shared::lock;
+use crate::mutex::lock;
 
 /// State shared by a [`SharedFileLog`](crate::SharedFileLog) and its [`GroupLog`](crate::GroupLog)s.
 pub(super) struct SharedLog {

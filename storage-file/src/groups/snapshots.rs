@@ -13,10 +13,10 @@ use consensus_api::{
 };
 use futures::channel::oneshot;
 
-use super::tickets::SharedLog;
+use super::shared_log::SharedLog;
 use crate::disk::Folder;
-use crate::operation::LogId;
-use crate::shared::lock;
+use crate::format::operation::LogId;
+use crate::mutex::lock;
 use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
 
 /// The [`SnapshotStorage`] of a group other than 0.

@@ -9,11 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::{Index, Op, record};
 
-use crate::parts::Part;
-use crate::segment::Segment;
-
-/// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one small entry.
-pub(crate) const EXTENT_BYTES_MAX: u64 = 16 << 10;
+use crate::format::operation::EXTENT_BYTES_MAX;
+use crate::format::segment::Segment;
+use crate::index::parts::Part;
 
 /// Index range and disk position of consecutive entries.
 #[derive(Clone, Copy, Debug)]

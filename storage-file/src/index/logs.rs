@@ -6,11 +6,11 @@ use std::sync::Arc;
 use consensus_api::mutation::mutated;
 use consensus_api::{GroupId, LogSummary, Op};
 
-use crate::batch::Section;
-use crate::extents::Extents;
-use crate::operation::{LogId, LogOp};
-use crate::parts::Part;
-use crate::segment::Segment;
+use crate::format::batch::Section;
+use crate::format::operation::{LogId, LogOp};
+use crate::format::segment::Segment;
+use crate::index::extents::Extents;
+use crate::index::parts::Part;
 
 /// In-memory state of one group's log.
 #[derive(Default, Debug)]

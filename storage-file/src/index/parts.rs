@@ -2,8 +2,8 @@
 
 use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 
-use crate::extents::Span;
-use crate::operation::LogOp;
+use crate::format::operation::LogOp;
+use crate::index::extents::Span;
 
 /// One operation or a run of entries. Offsets are relative to the batch body or, during recovery, to the segment.
 pub(crate) enum Part {

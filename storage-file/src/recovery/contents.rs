@@ -6,12 +6,12 @@ use std::sync::Arc;
 use consensus_api::{EntryKind, Index, StorageError};
 
 use crate::disk::Folder;
-use crate::extents::Span;
-use crate::logs::Logs;
-use crate::operation::{LogId, LogOp, Placed};
-use crate::parts::{self, Part};
-use crate::scan::{Scan, Stop, Tail};
-use crate::segment::{REMEDY, Segment};
+use crate::format::operation::{LogId, LogOp, Placed};
+use crate::format::segment::{REMEDY, Segment};
+use crate::index::extents::Span;
+use crate::index::logs::Logs;
+use crate::index::parts::{self, Part};
+use crate::recovery::scan::{Scan, Stop, Tail};
 
 /// Result of scanning a segment up to its end or its first invalid batch.
 #[allow(clippy::struct_excessive_bools, reason = "independent findings")]

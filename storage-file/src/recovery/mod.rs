@@ -1,6 +1,10 @@
 //! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains how a torn write is distinguished from
 //! damage.
 
+pub(crate) mod contents;
+pub(crate) mod read_buffer;
+pub(crate) mod scan;
+
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
 use std::panic::resume_unwind;
@@ -10,11 +14,11 @@ use std::thread::{self, ScopedJoinHandle};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Op, SnapshotMark, StorageError, StoreId};
 
-use crate::batch;
-use crate::contents::Contents;
 use crate::disk::Folder;
-use crate::logs::Logs;
-use crate::segment::{self, REMEDY, Segment};
+use crate::format::batch;
+use crate::format::segment::{self, REMEDY, Segment};
+use crate::index::logs::Logs;
+use crate::recovery::contents::Contents;
 
 /// Recovered state of a data directory, and the position at which writing continues.
 pub(crate) struct RecoveredLog {

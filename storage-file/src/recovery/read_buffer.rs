@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consensus_api::StorageError;
 
 use crate::disk::{File, Folder};
-use crate::segment::Segment;
+use crate::format::segment::Segment;
 
 /// Size of one read in bytes: efficient for a disk, and small enough for the CPU cache.
 pub(crate) const READ_BYTES: usize = 512 << 10;

@@ -11,11 +11,11 @@ use std::collections::VecDeque;
 
 use consensus_api::{Index, StorageError};
 
-use crate::batch::{self, ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::disk::Folder;
-use crate::operation::Placed;
-use crate::segment::{self, Segment, SegmentHeader};
-use crate::window::{READ_BYTES, Window};
+use crate::format::batch::{self, ALIGNMENT, BatchHeader, HEADER_BYTES};
+use crate::format::operation::Placed;
+use crate::format::segment::{self, Segment, SegmentHeader};
+use crate::recovery::read_buffer::{READ_BYTES, Window};
 
 /// Reason why a scan cannot advance.
 #[derive(Debug)]

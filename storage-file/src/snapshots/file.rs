@@ -11,7 +11,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 
 use crate::disk::{File, Folder, is_full};
-use crate::recycled::Recycled;
+use crate::write::recycled::Recycled;
 
 const MAGIC: [u8; 8] = *b"QRMSNAP\n";
 /// Format version that this program writes, and the newest version that it reads.
@@ -81,7 +81,8 @@ impl UnfinishedFile {
     pub(crate) fn resume(
         folder: &dyn Folder,
         name: &str,
-        (mark, len): (&SnapshotMark, u64),
+        mark: &SnapshotMark,
+        len: u64,
         recycled: &Arc<Recycled>,
     ) -> io::Result<Option<Self>> {
         let file = match folder.open(name) {

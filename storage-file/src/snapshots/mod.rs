@@ -1,9 +1,9 @@
 //! [`FileSnapshots`]: snapshots in the directory `snapshots/`, one file each.
 //!
 //! ```text
-//! 00000000000003e8.snap      finished, durable, up to entry 1000
-//! 00000000000007d0.2.new     unfinished
-//! 0000000000000bb8.<disk>.<length>.part      being received, with the sender's disk and the length
+//! 00000000000003e8.snap                         finished, durable, up to entry 1000
+//! 00000000000007d0.2.new                        being written
+//! 0000000000000bb8.<store ID>.<length>.part     being received, with the sender's store ID
 //! ```
 //!
 //! A snapshot is written under a temporary name, synced and renamed, so it appears atomically. All file I/O runs on the background
@@ -13,8 +13,9 @@
 //! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log can only be compacted after a
 //! snapshot.
 
-mod blocks;
-mod folder;
+mod block_guard;
+mod directory;
+mod file;
 
 use std::fmt;
 use std::io;
@@ -32,15 +33,15 @@ use consensus_api::{
 };
 
 use crate::disk::Folder;
-use crate::identity;
+use crate::format::identity;
+use crate::format::segment::UNFINISHED;
 use crate::io_thread::IoThread;
-use crate::recycled::Recycled;
-use crate::segment::UNFINISHED;
-use crate::shared::lock;
-use crate::snapshot_file::{FinishedFile, UnfinishedFile};
-use crate::snapshots::blocks::Blocks;
-use crate::snapshots::folder::folder;
-pub(crate) use crate::snapshots::folder::{FOLDER, SnapshotFolder};
+use crate::mutex::lock;
+use crate::snapshots::block_guard::Blocks;
+use crate::snapshots::directory::folder;
+pub(crate) use crate::snapshots::directory::{FOLDER, SnapshotFolder};
+use crate::snapshots::file::{FinishedFile, UnfinishedFile};
+use crate::write::recycled::Recycled;
 
 /// File name suffix of a snapshot that is being received from another node.
 const ARRIVING: &str = ".part";
@@ -140,13 +141,14 @@ pub(crate) fn remove_leftovers_in(folder: &dyn Folder) -> Result<(), StorageErro
 pub(crate) fn repeat_identity(
     parent: &dyn Folder,
     identity: &Identity,
-    store: (StoreId, bool),
+    store: StoreId,
+    is_substitute: bool,
 ) -> Result<(), StorageError> {
     let folder = folder(parent)?;
-    if identity::store_of(&*folder)? == Some(store.0) {
+    if identity::store_of(&*folder)? == Some(store) {
         return Ok(());
     }
-    identity::create(&*folder, identity, store)
+    identity::create(&*folder, identity, store, is_substitute)
 }
 
 /// Returns the mark of the newest snapshot of group 0.
@@ -196,7 +198,7 @@ impl SnapshotStorage for FileSnapshots {
             let (mark, len) = (delivery.mark, delivery.len);
             // If the partial file cannot be resumed or read, start over.
             let resumed =
-                UnfinishedFile::resume(&*folder, &name_new, (&mark, len), &recycled).unwrap_or_default();
+                UnfinishedFile::resume(&*folder, &name_new, &mark, len, &recycled).unwrap_or_default();
             let is_kept = |name: &str| !name.contains(&from_there) || resumed.is_some() && *name == name_new;
             let tidied = remove_arriving(&*folder, is_kept);
             let file = tidied.and_then(|()| match resumed {

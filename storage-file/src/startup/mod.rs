@@ -1,29 +1,32 @@
 //! Attaches a log: recovers and validates the whole directory first, and only then changes files and starts the writer.
 
+mod set_aside;
+pub(crate) mod validation;
+
 use consensus_api::{Identity, Recovered, StorageError};
 
+use self::validation::Validated;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
 use crate::recovery::{LastSegment, RecoveredLog};
-use crate::segment::{self, UNFINISHED};
 use crate::snapshots;
-use crate::spare;
-use crate::validation::{self, Validated};
-use crate::writer::{Found, Resources, Writer};
+use crate::write::spare;
+use crate::write::writer::{Found, Resources, Writer};
 
 /// Recovers or creates the log and prepares it for writing. The returned [`Recovered`] describes group 0. A directory with several groups
 /// is rejected unless `allows_groups` is set.
 pub(crate) fn attach(
     resources: Resources,
     config: FileLogConfig,
-    (identity, takes_groups): (&Identity, bool),
+    identity: &Identity,
+    takes_groups: bool,
 ) -> Result<(Writer, Recovered), StorageError> {
     let folder = resources.folder.clone();
     let Validated { store, is_substitute, recovery } = validation::validate(&*folder, identity, config)?;
     let RecoveredLog { logs, segments, spares, last, notes } = recovery;
     if logs.is_shared() && !takes_groups {
         let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
-        let remedy = "open it with FileLogs, and start a Host on it";
+        let remedy = "open it with SharedFileLog, and start a Host on it";
         return Err(StorageError::Foreign {
             path: folder.path().to_owned(),
             field: "a host",
@@ -35,9 +38,9 @@ pub(crate) fn attach(
     settle(&*folder, &last)?;
     let ready = spares.first().map(|seq| spare::adopt(&*folder, *seq, resources.segment_bytes));
     let ready = ready.transpose()?.flatten();
-    remove_leftovers(&*folder, &spares[usize::from(ready.is_some())..])?;
+    validation::remove_leftovers(&*folder, &spares[usize::from(ready.is_some())..])?;
     snapshots::remove_leftovers(&*folder)?;
-    snapshots::repeat_identity(&*folder, identity, (store, is_substitute))?;
+    snapshots::repeat_identity(&*folder, identity, store, is_substitute)?;
     let recovered = Recovered { store, outline: logs.first.outline.clone(), is_substitute, notes };
     *resources.shared.logs() = logs;
     let writer = Writer::start(resources, Found { store, segments, last, spare: ready })?;
@@ -57,20 +60,4 @@ fn settle(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
         folder.sync()
     };
     settle().map_err(StorageError::io("cannot sync", &segment.path))
-}
-
-/// Removes temporary files and the spares with the given segment numbers.
-pub(crate) fn remove_leftovers(folder: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
-    let remove = || {
-        for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
-            folder.remove(&name)?;
-        }
-        // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
-        for seq in spares.iter().rev() {
-            folder.remove(&segment::file_name(*seq))?;
-            folder.sync()?;
-        }
-        Ok(())
-    };
-    remove().map_err(StorageError::io("cannot remove unused files from", folder.path()))
 }

@@ -5,17 +5,17 @@ use std::path::Path;
 
 use consensus_api::{StorageError, StoreId};
 
-use crate::copy_guard;
 use crate::disk::Folder;
-use crate::identity;
+use crate::format::copy_guard;
+use crate::format::identity;
+use crate::format::segment;
 use crate::recovery;
-use crate::segment;
 
 /// File name suffix of a file that was set aside. The store ID precedes the suffix.
 const ASIDE: &str = "aside";
 
 /// Sets all segments, `PLACE` and `IDENTITY` aside. The snapshots stay: they are verified when read, and hold only committed entries.
-pub(crate) fn all(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
+pub(crate) fn whole_log(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     let set_aside = || {
         let names = folder.list()?;
         let segments = names.iter().filter(|name| segment::seq_of(name).is_some());
@@ -32,7 +32,7 @@ pub(crate) fn all(folder: &dyn Folder, store: StoreId) -> Result<(), StorageErro
 
 /// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment are set aside, and the rest of the
 /// segment is zeroed. Returns `false`, and changes nothing, if the log would be empty.
-pub(crate) fn cut(
+pub(crate) fn truncate_log(
     folder: &dyn Folder,
     file: &Path,
     offset: u64,
@@ -48,7 +48,7 @@ pub(crate) fn cut(
         return Ok(is_preceded);
     }
     segments_from(folder, seq + 1, store)?;
-    let cut = || -> io::Result<()> {
+    let truncate = || -> io::Result<()> {
         let segment = folder.open(name)?;
         let size = segment.size()?;
         let mut bytes = vec![0; size as usize];
@@ -66,7 +66,7 @@ pub(crate) fn cut(
         segment.set_size(stated)?;
         segment.sync()
     };
-    cut().map_err(StorageError::io("cannot cut", file))?;
+    truncate().map_err(StorageError::io("cannot cut", file))?;
     Ok(true)
 }
 

@@ -2,74 +2,18 @@
 
 use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 
-use crate::aside;
-use crate::attach::remove_leftovers;
-use crate::config::FileLogConfig;
-use crate::copy_guard;
+use super::set_aside;
+use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
-use crate::identity;
-use crate::operation;
+use crate::format::copy_guard;
+use crate::format::identity;
+use crate::format::operation;
+use crate::format::segment::{self, REMEDY, Segment, UNFINISHED};
 use crate::reader;
+use crate::recovery::read_buffer::Window;
 use crate::recovery::{self, RecoveredLog};
-use crate::segment::{self, REMEDY, Segment};
 use crate::snapshots;
-use crate::window::Window;
-use crate::writer;
-
-/// The operator's decision about a log that would be rejected at startup. Each error about a damaged log names the store ID.
-///
-/// A node that loses its votes or acknowledgements can make the cluster lose committed entries: the node may vote for 2 leaders in one
-/// term, or promise the same slot twice. Replicating the log again does not help, because the log does not contain votes. Only a
-/// **membership change** helps. Once a membership without the node is committed, the node's earlier votes no longer count. When the node
-/// is added again, it cannot vote until it holds the whole log. A damaged, lost or outdated log must therefore never be replaced by an
-/// empty log without such a change. With [`Quarantine`](Self::Quarantine), the cluster makes that change.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub enum RecoveryMode {
-    /// Accepts only an intact log in its original directory. The default.
-    #[default]
-    Strict,
-    /// Accepts a directory that was moved or copied. The directory must hold the node's newest state, and no other copy may ever be used
-    /// again.
-    AcceptMoved,
-    /// Lets a node with a damaged log rejoin the cluster automatically, without the log's content. All files but the snapshots are
-    /// renamed to `*.aside`, and the node starts a new store in quarantine. The node cannot vote, and its messages do not count, until
-    /// the cluster has readmitted it and the leader has replicated everything to it. Readmission requires a majority without this node,
-    /// and an engine that supports membership changes.
-    ///
-    /// This mode can be set permanently. Each start then reads the whole log instead of only its summary.
-    Quarantine,
-    /// **Unsafe.** Truncates the log of the given store before the first damage. Later votes, promises and entries are lost although they
-    /// were acknowledged: the cluster may lose acknowledged writes, and its members may diverge permanently. Use this mode to save what
-    /// is left after the loss of a majority, and remove it after one start. The truncated data is kept in `*.aside` files.
-    UnsafeTruncate(StoreId),
-    /// Former name of [`UnsafeTruncate`](Self::UnsafeTruncate), with the same effect.
-    #[deprecated(note = "it is called `UnsafeTruncate`")]
-    #[doc(hidden)]
-    UnsafeCut(StoreId),
-}
-
-/// Former name of [`RecoveryMode`].
-#[deprecated(note = "it is called `RecoveryMode`")]
-pub type Confirmed = RecoveryMode;
-
-#[allow(non_upper_case_globals, reason = "they were variants")]
-impl RecoveryMode {
-    /// Former name of [`Strict`](Self::Strict).
-    #[deprecated(note = "it is called `Strict`")]
-    pub const Nothing: Self = Self::Strict;
-    /// Former name of [`AcceptMoved`](Self::AcceptMoved).
-    #[deprecated(note = "it is called `AcceptMoved`")]
-    pub const Moved: Self = Self::AcceptMoved;
-}
-
-impl RecoveryMode {
-    /// Returns whether this mode allows truncating a damaged log of `store`.
-    #[allow(deprecated, reason = "the former name does the same")]
-    fn truncates(self, store: StoreId) -> bool {
-        matches!(self, Self::UnsafeTruncate(named) | Self::UnsafeCut(named) if named == store)
-    }
-}
+use crate::write::writer;
 
 /// A log that passed validation, or was newly created.
 pub(crate) struct Validated {
@@ -94,7 +38,7 @@ pub(crate) fn validate(
     match (config.confirmed, store) {
         (RecoveryMode::Quarantine, _) if is_lost(&refusal) => {
             let refused = store.unwrap_or_default();
-            aside::all(folder, refused)?;
+            set_aside::whole_log(folder, refused)?;
             // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
             create(folder, identity, true)?;
             let mut found = find(folder, identity, config, None)?;
@@ -110,7 +54,7 @@ pub(crate) fn validate(
             let newest = snapshots::newest(folder)?;
             // The loop ends, because each truncation removes segments or shortens a segment.
             while let StorageError::Corrupt { file, offset, .. } = &refusal {
-                let is_cut = aside::cut(folder, file, *offset, named)?;
+                let is_cut = set_aside::truncate_log(folder, file, *offset, named)?;
                 match find(folder, identity, config, newest.as_ref()) {
                     Err(_) if !is_cut => break,
                     Err(next) => refusal = next,
@@ -123,7 +67,7 @@ pub(crate) fn validate(
             }
             Err(refusal)
         }
-        _ => Err(naming(refusal, store)),
+        _ => Err(segment::with_store_id(refusal, store)),
     }
 }
 
@@ -137,14 +81,6 @@ fn is_of_contents(refusal: &StorageError) -> bool {
 fn is_lost(refusal: &StorageError) -> bool {
     let StorageError::Corrupt { problem, .. } = refusal else { return false };
     !problem.contains(operation::NEWER) && !problem.contains(recovery::WHOLE)
-}
-
-/// Appends the store ID to the message of a [`StorageError::Corrupt`].
-pub(crate) fn naming(mut refusal: StorageError, store: Option<StoreId>) -> StorageError {
-    if let (StorageError::Corrupt { problem, .. }, Some(store)) = (&mut refusal, store) {
-        *problem = format!("{problem} (this is store {store})");
-    }
-    refusal
 }
 
 /// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
@@ -187,12 +123,12 @@ fn create(
     is_substitute: bool,
 ) -> Result<(StoreId, bool), StorageError> {
     let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
-    let is_substitute = is_substitute || names.iter().any(|name| aside::is_aside(name));
+    let is_substitute = is_substitute || names.iter().any(|name| set_aside::is_aside(name));
     remove_leftovers(folder, &recovery::list(folder)?)?;
     let random = folder.random().map_err(StorageError::io("cannot generate an id for", folder.path()))?;
     let store = StoreId(random.max(1));
     writer::create_first(folder, store)?;
-    identity::create(folder, identity, (store, is_substitute))?;
+    identity::create(folder, identity, store, is_substitute)?;
     Ok((store, is_substitute))
 }
 
@@ -221,4 +157,20 @@ pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
 fn holds_batches(folder: &dyn Folder) -> Result<bool, StorageError> {
     let Some(segment) = Segment::open(folder, 1)? else { return Ok(false) };
     Ok(Window::new(&segment, folder)?.file_bytes() > segment::HEADER_BYTES)
+}
+
+/// Removes temporary files and the spares with the given segment numbers.
+pub(super) fn remove_leftovers(folder: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
+    let remove = || {
+        for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+            folder.remove(&name)?;
+        }
+        // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
+        for seq in spares.iter().rev() {
+            folder.remove(&segment::file_name(*seq))?;
+            folder.sync()?;
+        }
+        Ok(())
+    };
+    remove().map_err(StorageError::io("cannot remove unused files from", folder.path()))
 }

@@ -75,7 +75,7 @@ impl Command {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
             Self::Inspect { folder, batches, records, group, json } => {
-                inspect((folder, GroupId(*group)), *batches || *records, *records, *json)
+                inspect(folder, GroupId(*group), *batches || *records, *records, *json)
             }
             Self::Export { folder, group } => export(folder, GroupId(*group)),
         };
@@ -138,7 +138,7 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
     let verdict = read(&log)?;
     // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
-    read_entries(&log, (&verdict, groups), &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
+    read_entries(&log, &verdict, groups, &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
     let told = print(&report::verdict(&verdict, json));
     match verdict.copied {
         Some(refusal) if !is_copy => Err(refusal.into()),
@@ -147,7 +147,8 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
 }
 
 fn inspect(
-    (folder, group): (&Path, GroupId),
+    folder: &Path,
+    group: GroupId,
     batches: bool,
     records: bool,
     json: bool,
@@ -175,12 +176,13 @@ fn export(folder: &Path, group: GroupId) -> Result<(), StartError> {
     let verdict = read(&log)?;
     let (.., outline) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
     let bar = bar_beside_lines(entries_in(outline), OF_ENTRIES);
-    read_entries(&log, (&verdict, [group]), &bar, |entry| print(&report::entry(entry)))
+    read_entries(&log, &verdict, [group], &bar, |entry| print(&report::entry(entry)))
 }
 
 fn read_entries(
     log: &Inspection,
-    (verdict, groups): (&Verdict, impl IntoIterator<Item = GroupId>),
+    verdict: &Verdict,
+    groups: impl IntoIterator<Item = GroupId>,
     bar: &ProgressBar,
     each: impl Fn(&Entry) -> Result<(), StorageError>,
 ) -> Result<(), StartError> {

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use consensus_api::{Batch, WriteSeq};
 
-use crate::operation::{LogOp, Seed};
-use crate::shared::lock;
-use crate::write_group::WriteGroup;
+use crate::format::operation::{LogOp, Seed};
+use crate::mutex::lock;
+use crate::write::write_group::WriteGroup;
 
 /// Approximate maximum size of a write group in bytes. Further batches go into the next group.
 const GROUP_BYTES: usize = 4 << 20;

@@ -6,8 +6,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use crate::disk::{File, Folder, is_full};
-use crate::segment::{self, UNFINISHED};
-use crate::shared::lock;
+use crate::format::segment::{self, UNFINISHED};
+use crate::mutex::lock;
 
 /// Maximum number of recycled files for a log with a single group.
 pub(crate) const KEPT_MAX: u64 = 4;

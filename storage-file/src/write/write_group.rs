@@ -6,9 +6,9 @@
 
 use consensus_api::{Batch, WriteSeq};
 
-use crate::batch::{self, BatchPosition, Body, HEADER_BYTES};
-use crate::operation::{LogOp, Seed};
-use crate::parts::{self, Part};
+use crate::format::batch::{self, BatchPosition, Body, HEADER_BYTES};
+use crate::format::operation::{LogOp, Seed};
+use crate::index::parts::{self, Part};
 
 /// Buffer capacity in bytes that is kept for reuse. A larger buffer is shrunk.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;

@@ -9,9 +9,10 @@ use consensus_api::StorageError;
 use tracing::Span;
 
 use crate::io_thread::guard;
-use crate::queue::{News, Queue};
-use crate::shared::{Shared, lock};
-use crate::writer::{Mark, Writer};
+use crate::mutex::lock;
+use crate::shared::Shared;
+use crate::write::queue::{News, Queue};
+use crate::write::writer::{Mark, Writer};
 
 /// Time without batches after which the log counts as idle and writes an end marker.
 const IDLE: Duration = Duration::from_millis(20);

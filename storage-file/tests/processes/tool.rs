@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::harness::{block_on, copy_folder, open_at};
 use crate::host::{Host, mark, vote};
-use crate::writer::{OPTIONS, entries_in, entry, kill, listen, start};
+use crate::writer::{entries_in, entry, kill, listen, log_config, start};
 
 fn run(arguments: &[&str], folder: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(folder).output().unwrap()
@@ -131,7 +131,7 @@ fn a_damaged_log_is_refused_with_1_and_what_cannot_be_looked_at_with_2() {
     assert_eq!(run(&["verify"], empty.path()).status.code(), Some(2));
     assert_eq!(std::fs::read_dir(empty.path()).unwrap().count(), 0, "nothing is created");
     let (folder, _) = written();
-    let _log = open_at(folder.path(), OPTIONS).unwrap();
+    let _log = open_at(folder.path(), log_config()).unwrap();
     let locked = run(&["inspect"], folder.path());
     assert_eq!(locked.status.code(), Some(2));
     assert!(text(&locked.stderr).contains("in use by another process"));
@@ -145,7 +145,7 @@ fn flip_a_bit(path: &Path, at: usize) {
 
 /// Returns the error of a node that starts in `folder`.
 fn refusal_of_a_start(folder: &Path) -> String {
-    open_at(folder, OPTIONS).unwrap_err().to_string()
+    open_at(folder, log_config()).unwrap_err().to_string()
 }
 
 /// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
@@ -188,7 +188,7 @@ fn a_copied_folder_is_refused_unless_it_is_said_to_be_a_copy() {
 #[test]
 fn a_log_without_the_snapshot_that_it_continues_is_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), OPTIONS).unwrap();
+    let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
     let mark = SnapshotMark { index: Index(5), generation: Generation::new(1, NodeId(1)), membership };
     let mut snapshot = block_on(log.snapshots().begin(&mark)).unwrap();
@@ -255,7 +255,7 @@ fn what_is_shown_of_a_damaged_log_ends_with_where_and_why() {
 #[test]
 fn an_entry_that_is_not_what_was_proposed_is_found() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), OPTIONS).unwrap();
+    let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
     let mut entries = [1, 2, 3].map(entry);
     entries[2].body = Bytes::from_static(b"another one");
     log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect()).unwrap();

@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use consensus_api::{Entry, Index, LogStorage, WriteSeq};
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 
-use crate::harness::{self, THREADED, durable, hard_state, open_at, open_in, poll, put, read};
+use crate::harness::{self, durable, hard_state, open_at, open_in, poll, put, read, threaded_config};
 
 const FOLDER: &str = "QUORATE_TEST_FOLDER";
 const FAILS_AT: &str = "QUORATE_TEST_FAILS_AT";
 
-pub(crate) const OPTIONS: FileLogOptions = FileLogOptions { segment_bytes: 256 << 10, ..THREADED };
+pub(crate) fn log_config() -> FileLogConfig {
+    threaded_config().segment_bytes(256 << 10)
+}
 
 pub(crate) fn entry(index: u64) -> Entry {
     harness::entry(index, 1, index as usize % 900)
@@ -66,7 +68,7 @@ pub(crate) fn listen(output: &mut impl BufRead, lines_max: usize) -> (u64, Optio
 
 /// Opens the log, asserts that it holds the expected entries from index 1 on, and returns their number.
 pub(crate) fn entries_in(folder: &Path) -> u64 {
-    let (log, recovered) = open_at(folder, OPTIONS).unwrap();
+    let (log, recovered) = open_at(folder, log_config()).unwrap();
     let last = recovered.outline.last();
     let mut next = 1;
     while next <= last.0 {
@@ -94,7 +96,7 @@ fn write_until_the_end() {
     if let Some(at) = number("read ") {
         fail(Operation::Read, at);
     }
-    let (mut log, mut last) = match open_in(folder, OPTIONS) {
+    let (mut log, mut last) = match open_in(folder, log_config()) {
         Ok((log, recovered)) => (log, recovered.outline.last().0),
         Err(error) => return writeln!(out, "failed: {error}").unwrap(),
     };

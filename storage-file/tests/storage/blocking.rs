@@ -63,7 +63,7 @@ impl Gates {
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let gates = Gates { syncs: gate.clone(), reads: Gate::default() };
     let folder = gates.before(disk);
-    let options = quorate_storage_file::FileLogOptions { segment_bytes: 2 << 20, ..THREADED };
+    let options = threaded_config().segment_bytes(2 << 20);
     let (log, _) = open_in(folder, options).unwrap();
     while disk.bytes(segment(3)).is_none() {
         std::thread::sleep(Duration::from_millis(1));
@@ -122,7 +122,7 @@ fn a_reader_that_is_held_up_gets_what_stood_there_when_it_came() {
     for held_up in [1, 9, 30] {
         let (disk, gates) = (SimulatedDisk::new(3), Gates::default());
         let folder = gates.clone().before(&disk);
-        let (mut log, _) = open_in(folder, THREADED).unwrap();
+        let (mut log, _) = open_in(folder, threaded_config()).unwrap();
         write_entries(&mut log, 1..=40, 500);
         gates.reads.shut();
         let (reader, (told, read)) = (log.reader(), channel());

@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
@@ -20,12 +20,12 @@ pub(crate) struct Seen {
 /// Runs one incarnation: opens the log and writes the remaining batches until all are durable or the disk fails. Panics if the log is
 /// rejected as damaged.
 pub(crate) fn live(disk: &SimulatedDisk, batches: &[Batch], seen: &mut Seen, dice: &mut Prng) {
-    live_with(INLINE, disk, batches, seen, dice);
+    live_with(inline_config(), disk, batches, seen, dice);
 }
 
 /// Runs one incarnation like [`run_incarnation`], with `config`.
 pub(crate) fn live_with(
-    options: FileLogOptions,
+    options: FileLogConfig,
     disk: &SimulatedDisk,
     batches: &[Batch],
     seen: &mut Seen,
@@ -97,12 +97,12 @@ fn whatever_operation_the_process_is_killed_at_what_the_next_one_believes_outliv
             live(&disk, &batches, &mut seen, &mut Prng(killed_at));
             let finished = disk.counts().operations < killed_at;
             disk.kill();
-            let (log, recovered) = open(&disk, INLINE).unwrap();
+            let (log, recovered) = open(&disk, inline_config()).unwrap();
             let recovered_batches = check(&log, &recovered, &batches, seen.acked).unwrap();
             let store = recovered.store;
             disk.crash();
             drop(log);
-            let opened = open(&disk, INLINE);
+            let opened = open(&disk, inline_config());
             let (log, recovered) = opened.unwrap_or_else(|error| panic!("{seed} {killed_at}: {error}"));
             assert_eq!(recovered.store, store);
             let found = check(&log, &recovered, &batches[..recovered_batches], recovered_batches);

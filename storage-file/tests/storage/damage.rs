@@ -12,7 +12,7 @@ use crate::harness::*;
 /// Returns a cleanly closed log of several segments, and the batches written to it.
 fn written() -> (SimulatedDisk, Vec<Batch>) {
     let batches = batches(11, 40);
-    let (disk, mut log) = new_log(11, INLINE);
+    let (disk, mut log) = new_log(11, inline_config());
     assert!(write_each(&mut log, 1, &batches).1.is_none());
     drop(log);
     assert!(segments(&disk).len() >= 4);
@@ -45,7 +45,7 @@ fn open_damaged(
 /// Opens the log, and asserts that it either holds all `batches` or is rejected without changes.
 fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Found {
     let before = files(copy);
-    match open(copy, INLINE) {
+    match open(copy, inline_config()) {
         Ok((log, recovered)) => {
             assert_eq!(check(&log, &recovered, batches, batches.len()), Ok(batches.len()));
             Found::Everything
@@ -133,7 +133,7 @@ fn a_missing_or_exchanged_file_is_refused() {
 
 #[test]
 fn damage_names_the_entries_it_hit() {
-    let (disk, mut log) = new_log(12, INLINE);
+    let (disk, mut log) = new_log(12, inline_config());
     for first in [1, 4, 7] {
         write(&mut log, first, put((first..first + 3).map(|index| entry(index, 1, 40))));
     }
@@ -144,14 +144,14 @@ fn damage_names_the_entries_it_hit() {
     let body = entry(5, 1, 40).body;
     let at = bytes.windows(body.len()).position(|window| window == &body[..]).unwrap();
     disk.damage(&path, |bytes| bytes[at] ^= 1);
-    let error = open(&disk, INLINE).unwrap_err().to_string();
+    let error = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(error.contains("held at least entries 4 to 6"), "{error}");
     assert!(error.contains("reached entry 3"), "{error}");
 }
 
 #[test]
 fn a_reader_refuses_what_was_damaged_under_it() {
-    let (disk, mut log) = new_log(13, INLINE);
+    let (disk, mut log) = new_log(13, inline_config());
     write(&mut log, 1, put((1..=3).map(|index| entry(index, 1, 40))));
     let path = segments(&disk).pop().unwrap();
     let bytes = disk.bytes(&path).unwrap();
@@ -175,7 +175,7 @@ fn a_reader_refuses_what_was_damaged_under_it() {
 #[test]
 fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its_end() {
     for marked in [false, true] {
-        let (disk, mut log) = new_log(14, if marked { THREADED } else { INLINE });
+        let (disk, mut log) = new_log(14, if marked { threaded_config() } else { inline_config() });
         write_entries(&mut log, 1..=1, 40);
         let path = segment(2);
         if marked {
@@ -192,7 +192,7 @@ fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its
         disk.kill();
         drop(log);
         disk.damage(&path, |bytes| bytes[4096 + 48 + 100] ^= 1);
-        match open(&disk, INLINE) {
+        match open(&disk, inline_config()) {
             Err(StorageError::Corrupt { .. }) => assert!(marked),
             Ok((_, recovered)) => {
                 assert!(!marked);

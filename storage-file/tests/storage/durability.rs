@@ -2,7 +2,6 @@
 
 use crate::harness::*;
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
-use quorate_storage_file::FileLogOptions;
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
 use std::io::ErrorKind;
 use std::task::Poll;
@@ -11,10 +10,10 @@ use std::task::Poll;
 fn a_log_reopened_after_every_prefix_of_its_batches_holds_that_prefix() {
     let batches = batches(1, 120);
     for count in 0..=batches.len() {
-        let (disk, mut log) = new_log(count as u64, INLINE);
+        let (disk, mut log) = new_log(count as u64, inline_config());
         write_each(&mut log, 1, &batches[..count]);
         drop(log);
-        let (log, recovered) = open(&disk, INLINE).unwrap();
+        let (log, recovered) = open(&disk, inline_config()).unwrap();
         assert_eq!(check(&log, &recovered, &batches[..count], count), Ok(count));
         assert_eq!(recovered.notes, Vec::<String>::new());
     }
@@ -23,7 +22,7 @@ fn a_log_reopened_after_every_prefix_of_its_batches_holds_that_prefix() {
 #[test]
 fn real_threads_write_the_same_log() {
     let mut batches = batches(2, 300);
-    let (disk, mut log) = new_log(2, THREADED);
+    let (disk, mut log) = new_log(2, threaded_config());
     for (seq, batch) in (1..).zip(&batches) {
         log.submit(WriteSeq(seq), batch.clone()).unwrap();
     }
@@ -31,7 +30,7 @@ fn real_threads_write_the_same_log() {
     let entries = read_all(&log).unwrap();
     disk.crash();
     drop(log);
-    let (log, recovered) = open(&disk, THREADED).unwrap();
+    let (log, recovered) = open(&disk, threaded_config()).unwrap();
     assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
     assert_eq!(read_all(&log).unwrap(), entries);
 }
@@ -39,8 +38,7 @@ fn real_threads_write_the_same_log() {
 #[test]
 fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share_it() {
     let disk = SimulatedDisk::new(3);
-    let (mut log, _) =
-        open(&disk, FileLogOptions { segment_bytes: 64 << 10, inline: true, ..INLINE }).unwrap();
+    let (mut log, _) = open(&disk, inline_config().segment_bytes(64 << 10).inline(true)).unwrap();
     for (group, size) in [1_u64, 1, 5, 20].into_iter().enumerate() {
         let before = disk.counts();
         let seq = |number: u64| WriteSeq(group as u64 * 100 + number);
@@ -58,7 +56,7 @@ fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share
 #[test]
 #[ignore = "takes long"]
 fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
-    let options = FileLogOptions { segment_bytes: 64 << 20, ..INLINE };
+    let options = inline_config().segment_bytes(64 << 20);
     let (disk, mut log) = new_log(9, options);
     // Get past the short first segment that follows a start.
     for seq in 1..=2 {
@@ -84,7 +82,7 @@ fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
 
 #[test]
 fn an_empty_batch_is_acknowledged_without_touching_the_disk() {
-    let (disk, mut log) = new_log(5, INLINE);
+    let (disk, mut log) = new_log(5, inline_config());
     let before = disk.counts();
     log.submit(WriteSeq(1), Batch::new()).unwrap();
     assert_eq!(durable(&mut log).unwrap(), WriteSeq(1));
@@ -94,14 +92,14 @@ fn an_empty_batch_is_acknowledged_without_touching_the_disk() {
 /// Writes with `faults`, crashes and reopens. Returns whether all acknowledged batches survived.
 fn survives_a_crash(faults: Faults, seed: u64) -> bool {
     let batches = batches(seed, 40);
-    let (disk, _) = new_log(seed, INLINE);
-    let (mut log, _) = open(&disk, INLINE).unwrap();
+    let (disk, _) = new_log(seed, inline_config());
+    let (mut log, _) = open(&disk, inline_config()).unwrap();
     disk.set_faults(faults);
     let (acked, _) = write_each(&mut log, 1, &batches);
     assert!(acked > 0);
     disk.crash();
     drop(log);
-    match open(&disk, INLINE) {
+    match open(&disk, inline_config()) {
         Ok((log, recovered)) => check(&log, &recovered, &batches, acked).is_ok(),
         Err(_) => false,
     }
@@ -126,7 +124,7 @@ fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
         [(ErrorKind::Other, true), (ErrorKind::StorageFull, true), (ErrorKind::Other, false)]
     {
         for after in 1.. {
-            let (disk, mut log) = new_log(after, INLINE);
+            let (disk, mut log) = new_log(after, inline_config());
             let number = disk.counts().operations + after;
             disk.set_faults(Faults { fail_at: Some((number, error)), ..Faults::default() });
             let (acked, failure) = write_each(&mut log, 1, &batches);
@@ -153,11 +151,11 @@ fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
             } else {
                 disk.kill();
             }
-            let (log, recovered) = open(&disk, INLINE).unwrap();
+            let (log, recovered) = open(&disk, inline_config()).unwrap();
             let recovered_batches = check(&log, &recovered, &batches, acked).unwrap();
             disk.crash();
             drop(log);
-            let (log, recovered) = open(&disk, INLINE).unwrap();
+            let (log, recovered) = open(&disk, inline_config()).unwrap();
             check(&log, &recovered, &batches[..recovered_batches.max(acked)], recovered_batches).unwrap();
         }
     }

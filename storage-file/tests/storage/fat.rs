@@ -1,7 +1,7 @@
 //! Tests on file systems that cannot replace a file safely, such as FAT. A start continues in the last segment unless its tail is torn.
 
 use consensus_api::{Batch, StorageError};
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::simulated::SimulatedDisk;
 
@@ -10,7 +10,9 @@ use crate::fuzz::seal;
 use crate::harness::*;
 
 /// Returns a configuration whose segments have space for several starts.
-const OPTIONS: FileLogOptions = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
+fn log_config() -> FileLogConfig {
+    inline_config().segment_bytes(64 << 10)
+}
 
 /// Returns a simulated disk that behaves like FAT.
 fn fat(seed: u64) -> SimulatedDisk {
@@ -22,7 +24,7 @@ fn fat(seed: u64) -> SimulatedDisk {
 #[test]
 #[ignore = "takes long"]
 fn starts_do_not_add_up_to_files_there_either() {
-    let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
+    let options = inline_config().segment_bytes(1 << 20);
     let disk = fat(1);
     let mut batches = Vec::new();
     for start in 1..=300_u64 {
@@ -52,11 +54,11 @@ fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
             for incarnation in 0..6 {
                 let before = segments(&disk);
                 power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + dice.below(60) });
-                live_with(OPTIONS, &disk, &batches, &mut seen, &mut dice);
+                live_with(log_config(), &disk, &batches, &mut seen, &mut dice);
                 continued += u32::from(before.len() > 2 && segments(&disk) == before);
                 if dice.below(3) == 0 { disk.kill() } else { disk.crash() }
             }
-            let (log, recovered) = open(&disk, OPTIONS).unwrap();
+            let (log, recovered) = open(&disk, log_config()).unwrap();
             let found = check(&log, &recovered, &batches, seen.acked);
             assert!(found.is_ok(), "{seed} {power_off_at}: {found:?} {:?}", disk.names(FOLDER));
         }
@@ -69,7 +71,7 @@ fn continued() -> (SimulatedDisk, Vec<Batch>) {
     let disk = fat(2);
     let mut batches = Vec::new();
     for incarnation in 0..3 {
-        let (mut log, _) = open(&disk, OPTIONS).unwrap();
+        let (mut log, _) = open(&disk, log_config()).unwrap();
         for _ in 0..4 {
             let next = batches.len() as u64 + 1;
             write_next(&mut log, &mut batches, put([entry(next, 1, 300)]));
@@ -92,7 +94,7 @@ fn damage_to_a_continued_segment_is_refused_or_reported() {
     for (at, len) in sectors.chain((0..end).step_by(7).map(|at| (at, 1))) {
         let copy = disk.fork(at as u64);
         copy.damage(segment(2), |bytes| bytes[at..at + len].iter_mut().for_each(|byte| *byte = !*byte));
-        match open(&copy, OPTIONS) {
+        match open(&copy, log_config()) {
             Ok((log, recovered)) => {
                 // No end marker confirms the last batch of a killed process.
                 let found = check(&log, &recovered, &batches, batches.len() - 1).unwrap();
@@ -114,6 +116,6 @@ fn a_segment_of_an_older_version_is_not_continued() {
         (bytes[8], bytes[10]) = (4, 4);
         seal(bytes);
     });
-    drop(open(&disk, OPTIONS).unwrap());
+    drop(open(&disk, log_config()).unwrap());
     assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"));
 }

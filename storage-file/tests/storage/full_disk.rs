@@ -9,7 +9,7 @@ use std::time::Duration;
 use consensus_api::{Batch, DiskSpace, Index, LogStorage, WriteSeq};
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogOptions};
+use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;
 
@@ -35,7 +35,7 @@ fn fill(log: &mut FileLog, from: u64) -> u64 {
 
 #[test]
 fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
-    let (disk, plan, mut log) = new_faulty_log(1, INLINE);
+    let (disk, plan, mut log) = new_faulty_log(1, inline_config());
     assert_eq!(log.room(), DiskSpace::Ample);
     plan.set_room(Some(40_000));
     let durable = fill(&mut log, 1);
@@ -48,7 +48,7 @@ fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
     assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
     disk.crash();
-    let (log, recovered) = open(&disk, INLINE).unwrap();
+    let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!((recovered.notes.len(), recovered.outline.last()), (0, Index(durable + 2)));
     assert_eq!(read_all(&log).unwrap().len() as u64, durable + 2);
 }
@@ -64,7 +64,7 @@ fn a_full_disk_is_reported_early_enough_for_votes_and_compactions() {
 fn full_disk_is_reported_early_enough(scale: usize) {
     let one_entry = |index| put([entry(index, 1, 500 * scale)]);
     // An eighth of a segment is reserved. Sector padding may take 512 bytes of the reserve.
-    let options = FileLogOptions { segment_bytes: 16 * 1024 * scale as u64, ..INLINE };
+    let options = inline_config().segment_bytes(16 * 1024 * scale as u64);
     let (disk, plan, mut log) = new_faulty_log(2, options);
     plan.set_room(Some(80_000 * scale as u64));
     let mut last = 0;
@@ -88,7 +88,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
     }
     assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
-    let (_, recovered) = open(&disk, INLINE).unwrap();
+    let (_, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(last + 7));
     assert_eq!(recovered.outline.hard_state.as_deref(), Some(&9_u64.to_le_bytes()[..]));
 }
@@ -96,7 +96,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
 /// The partly preallocated spare is deleted, so that the current segment can be extended.
 #[test]
 fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
-    let (_, plan, mut log) = new_faulty_log(6, FileLogOptions { segment_bytes: 16 << 20, ..INLINE });
+    let (_, plan, mut log) = new_faulty_log(6, inline_config().segment_bytes(16 << 20));
     (1..=5).for_each(|index| assert!(submit(&mut log, index, put([entry(index, 1, 1 << 20)]))));
     plan.set_room(Some(0));
     let large = put((6..20).map(|index| entry(index, 1, 1 << 20)));
@@ -108,7 +108,7 @@ fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
 #[test]
 fn free_space_is_reported_though_nothing_is_written() {
     for votes in 0..12 {
-        let (_, plan, mut log) = new_faulty_log(votes, THREADED);
+        let (_, plan, mut log) = new_faulty_log(votes, threaded_config());
         plan.set_room(Some(20_000));
         let mut last = 0;
         while log.room() == DiskSpace::Ample {
@@ -133,7 +133,7 @@ fn free_space_is_reported_though_nothing_is_written() {
 
 #[test]
 fn real_threads_resume_by_themselves() {
-    let (disk, plan, mut log) = new_faulty_log(3, THREADED);
+    let (disk, plan, mut log) = new_faulty_log(3, threaded_config());
     plan.set_room(Some(30_000));
     for index in 1..=200 {
         log.submit(WriteSeq(index), one_entry(index)).unwrap();
@@ -145,7 +145,7 @@ fn real_threads_resume_by_themselves() {
     while durable(&mut log).unwrap() < WriteSeq(200) {}
     drop(log);
     disk.crash();
-    assert_eq!(open(&disk, THREADED).unwrap().1.outline.last(), Index(200));
+    assert_eq!(open(&disk, threaded_config()).unwrap().1.outline.last(), Index(200));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix()
         let plan = FaultPlan::default();
         power_fails_in(&disk, power_off_at);
         let mut acked = 0;
-        if let Ok((mut log, _)) = open_faulty(&disk, &plan, INLINE) {
+        if let Ok((mut log, _)) = open_faulty(&disk, &plan, inline_config()) {
             plan.set_room(Some(20_000));
             for (seq, batch) in (1..).zip(&batches) {
                 if log.submit(WriteSeq(seq), batch.clone()).is_err() {
@@ -189,7 +189,7 @@ fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix()
 fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
     let batches: Vec<Batch> = (1..=40).map(one_entry).collect();
     for nth in 1.. {
-        let (disk, plan, mut log) = new_faulty_log(nth, INLINE);
+        let (disk, plan, mut log) = new_faulty_log(nth, inline_config());
         let before = plan.count(Operation::Write);
         (nth..nth + 3)
             .for_each(|nth| plan.fail(Operation::Write, nth, Failure::ShortWrite(ErrorKind::StorageFull)));
@@ -220,7 +220,7 @@ fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
 /// the free space.
 #[test]
 fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
-    for options in [THREADED, INLINE] {
+    for options in [threaded_config(), inline_config()] {
         let (_, plan, mut log) = new_faulty_log(5, options);
         write_entries(&mut log, 1..=60, 500);
         write(&mut log, 61, [compact(60, 1)].into_iter().collect());
@@ -285,7 +285,7 @@ fn durable_or_full(log: &mut FileLog) -> bool {
 fn a_real_disk_that_is_full_is_waited_out() {
     let Some(disk) = SmallDisk::mount() else { return };
     let folder = disk.0.path().join("log");
-    let options = FileLogOptions { segment_bytes: 64 << 10, ..FileLogOptions::default() };
+    let options = FileLogConfig::default().segment_bytes(64 << 10);
     let (mut log, _) = open_at(&folder, options).unwrap();
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();

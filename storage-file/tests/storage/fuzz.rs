@@ -51,13 +51,15 @@ fn disk_with(files: &Files) -> SimulatedDisk {
 /// Returns a disk with a log that was opened `incarnations` times and uses all features of the format.
 fn written(seed: u64, incarnations: usize) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
-    crate::snapshots::write_incarnations(batches(seed, 12 * incarnations).chunks(12), || open(&disk, INLINE));
+    crate::snapshots::write_incarnations(batches(seed, 12 * incarnations).chunks(12), || {
+        open(&disk, inline_config())
+    });
     disk
 }
 
 fn write_corpus(home: &Path) {
     let killed = SimulatedDisk::new(9);
-    let (mut log, _) = open(&killed, INLINE).unwrap();
+    let (mut log, _) = open(&killed, inline_config()).unwrap();
     for (seq, batch) in batches(9, 10).into_iter().enumerate() {
         log.submit(WriteSeq(seq as u64), batch).unwrap();
     }
@@ -65,7 +67,7 @@ fn write_corpus(home: &Path) {
     killed.kill();
     drop(log);
     let torn = SimulatedDisk::new(10);
-    let (mut log, _) = open(&torn, INLINE).unwrap();
+    let (mut log, _) = open(&torn, inline_config()).unwrap();
     for first in [1, 4] {
         write(&mut log, first, put((first..first + 3).map(|index| entry(index, 1, 100))));
     }
@@ -245,7 +247,7 @@ enum Came {
 /// same content.
 fn read(disk: &SimulatedDisk) -> Came {
     let before = files(disk);
-    let (log, recovered) = match open(disk, INLINE) {
+    let (log, recovered) = match open(disk, inline_config()) {
         Ok(opened) => opened,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
             assert!(files(disk) == before, "a log that is refused is left as it is");
@@ -259,7 +261,7 @@ fn read(disk: &SimulatedDisk) -> Came {
         let _ = block_on(snapshot.read_at(0, usize::MAX >> 1));
     }
     drop(log);
-    let (log, again) = open(disk, INLINE).unwrap();
+    let (log, again) = open(disk, inline_config()).unwrap();
     assert_eq!(again.outline, recovered.outline, "what was accepted once is accepted again");
     assert_eq!(read_all(&log).ok(), entries.ok());
     Came::Opened
@@ -312,7 +314,7 @@ fn the_corpus_is_read_as_it_was_meant() {
     let names = ["closed", "compacted", "killed", "torn", "with-groups"];
     assert_eq!(read, names.map(|name| (name.to_owned(), Came::Opened)));
     let (_, torn) = &corpus()[3];
-    assert_eq!(open(&disk_with(torn), INLINE).unwrap().1.notes.len(), 1);
+    assert_eq!(open(&disk_with(torn), inline_config()).unwrap().1.notes.len(), 1);
 }
 
 #[test]
@@ -358,11 +360,11 @@ fn no_mutation_of_the_corpus_does_harm() {
 fn a_sound_log_that_is_sealed_again_is_read_as_before() {
     for (name, files) in &corpus()[..3] {
         let disk = disk_with(files);
-        let (_, recovered) = open(&disk.fork(1), INLINE).unwrap();
+        let (_, recovered) = open(&disk.fork(1), inline_config()).unwrap();
         for path in files.keys().filter(|path| path.extension().is_some_and(|it| it == "wal")) {
             disk.damage(path, |bytes| seal(bytes));
         }
-        let (log, again) = open(&disk, INLINE).unwrap();
+        let (log, again) = open(&disk, inline_config()).unwrap();
         assert_eq!(again.outline, recovered.outline, "{name}");
         assert!(read_all(&log).is_ok());
     }

@@ -37,7 +37,7 @@ fn description(outline: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> Stri
 
 /// Opens the log at `path` as a single node, and returns its [`description`].
 fn describe(path: &Path) -> String {
-    let (log, recovered) = open_at(path, INLINE).unwrap();
+    let (log, recovered) = open_at(path, inline_config()).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
     let entries = read_all(&log).unwrap();
     let snapshot = snapshots::latest(&log).unwrap().map(|reader| snapshots::read(&*reader).unwrap());
@@ -61,7 +61,7 @@ fn describe_groups(path: &Path) -> String {
 fn write(path: &Path) {
     let mut batches = batches(77, 44);
     batches[30].push(hard_state(1234));
-    snapshots::write_incarnations(batches.chunks(22), || open_at(path, INLINE));
+    snapshots::write_incarnations(batches.chunks(22), || open_at(path, inline_config()));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn the_folder_of_a_single_node_of_every_version_opens_as_a_host_with_group_0() {
         copy_folder(&folder(version), scratch.path());
         let meant = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
         let as_host = describe_groups(scratch.path());
-        let store = open_at(scratch.path(), INLINE).unwrap().1.store;
+        let store = open_at(scratch.path(), inline_config()).unwrap().1.store;
         assert_eq!(as_host, format!("group 0, store {store}\n{meant}"), "{version}");
         // Group 0 keeps its content after another group has caused the old segments to be removed.
         Host::at(scratch.path()).churn(1, 150);

@@ -17,7 +17,7 @@ pub(crate) use futures::executor::block_on;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::faulty::{FaultPlan, Operation};
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
-use quorate_storage_file::{FileLog, FileLogOptions, RecoveryMode};
+use quorate_storage_file::{FileLog, FileLogConfig};
 use testkit::conformance::Model;
 
 /// Path of the log under test on the simulated disk.
@@ -34,44 +34,46 @@ pub(crate) fn identity() -> Identity {
 }
 
 /// Returns a configuration with small segments, so that short tests rotate often, and inline I/O for determinism.
-pub(crate) const INLINE: FileLogOptions =
-    FileLogOptions { segment_bytes: 8 << 10, inline: true, confirmed: RecoveryMode::Strict };
+pub(crate) fn inline_config() -> FileLogConfig {
+    FileLogConfig::default().segment_bytes(8 << 10).inline(true)
+}
 /// Returns a configuration with small segments and background threads, as in production.
-pub(crate) const THREADED: FileLogOptions =
-    FileLogOptions { segment_bytes: 8 << 10, inline: false, confirmed: RecoveryMode::Strict };
+pub(crate) fn threaded_config() -> FileLogConfig {
+    FileLogConfig::default().segment_bytes(8 << 10).inline(false)
+}
 
 /// An attached log and its recovered state.
 pub(crate) type Opened = Result<(FileLog, Recovered), StorageError>;
 
 /// Opens and attaches the log on a simulated disk.
-pub(crate) fn open(disk: &SimulatedDisk, options: FileLogOptions) -> Opened {
+pub(crate) fn open(disk: &SimulatedDisk, options: FileLogConfig) -> Opened {
     open_in(disk.folder(FOLDER), options)
 }
 
 /// Opens and attaches the log in `folder`.
-pub(crate) fn open_in(folder: Arc<dyn Folder>, options: FileLogOptions) -> Opened {
-    attached(FileLog::open_in(folder, options)?)
+pub(crate) fn open_in(folder: Arc<dyn Folder>, options: FileLogConfig) -> Opened {
+    attached(FileLog::open_in_with_config(folder, options)?)
 }
 
 /// Opens and attaches the log in a real directory.
-pub(crate) fn open_at(path: &Path, options: FileLogOptions) -> Opened {
-    attached(FileLog::open_with(path, options)?)
+pub(crate) fn open_at(path: &Path, options: FileLogConfig) -> Opened {
+    attached(FileLog::open_with_config(path, options)?)
 }
 
 /// Opens and attaches the log on a simulated disk, with the faults of `plan`.
-pub(crate) fn open_faulty(disk: &SimulatedDisk, plan: &FaultPlan, options: FileLogOptions) -> Opened {
+pub(crate) fn open_faulty(disk: &SimulatedDisk, plan: &FaultPlan, options: FileLogConfig) -> Opened {
     open_in(plan.over(disk.folder(FOLDER)), options)
 }
 
 /// Creates a log on a new simulated disk.
-pub(crate) fn new_log(seed: u64, options: FileLogOptions) -> (SimulatedDisk, FileLog) {
+pub(crate) fn new_log(seed: u64, options: FileLogConfig) -> (SimulatedDisk, FileLog) {
     let disk = SimulatedDisk::new(seed);
     let (log, _) = open(&disk, options).unwrap();
     (disk, log)
 }
 
 /// Creates a log on a new simulated disk, with an empty fault plan.
-pub(crate) fn new_faulty_log(seed: u64, options: FileLogOptions) -> (SimulatedDisk, FaultPlan, FileLog) {
+pub(crate) fn new_faulty_log(seed: u64, options: FileLogConfig) -> (SimulatedDisk, FaultPlan, FileLog) {
     let (disk, plan) = (SimulatedDisk::new(seed), FaultPlan::default());
     let (log, _) = open_faulty(&disk, &plan, options).unwrap();
     (disk, plan, log)
@@ -181,7 +183,7 @@ pub(crate) fn assert_holds(
     acked: usize,
     when: impl Display,
 ) -> usize {
-    let opened = open(disk, INLINE).map_err(|error| error.to_string());
+    let opened = open(disk, inline_config()).map_err(|error| error.to_string());
     let found = opened.and_then(|(log, recovered)| check(&log, &recovered, batches, acked));
     found.unwrap_or_else(|error| panic!("{when}: {error} {:?}", disk.names(FOLDER)))
 }

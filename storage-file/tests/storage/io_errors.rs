@@ -15,7 +15,7 @@ use crate::harness::*;
 fn too_many_open_files_stop_nothing() {
     const TOO_MANY: Failure = Failure::Code(24);
     for operation in [Operation::Name, Operation::FolderSync] {
-        let (disk, plan, mut log) = new_faulty_log(1, INLINE);
+        let (disk, plan, mut log) = new_faulty_log(1, inline_config());
         let batches: Vec<_> = (1..=200).map(|index| put([entry(index, 1, 500)])).collect();
 
         (1..1000).for_each(|nth| plan.fail(operation, nth, TOO_MANY));
@@ -39,7 +39,7 @@ fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) ->
         let plan = FaultPlan::default();
         plan.fail(operation, nth, failure);
         let mut acked = 0;
-        if let Ok((mut log, _)) = open_faulty(&disk, &plan, INLINE) {
+        if let Ok((mut log, _)) = open_faulty(&disk, &plan, inline_config()) {
             let failure;
             (acked, failure) = write_each(&mut log, 1, &batches);
             if failure.is_some() {
@@ -88,7 +88,7 @@ fn a_failed_write_sync_or_name_at_any_place_loses_nothing_that_was_acknowledged(
 #[test]
 fn a_failed_read_is_an_error_and_changes_nothing() {
     let batches = batches(22, 40);
-    let (disk, mut log) = new_log(22, INLINE);
+    let (disk, mut log) = new_log(22, inline_config());
     let (acked, failure) = write_each(&mut log, 1, &batches);
     assert!(failure.is_none());
     drop(log);
@@ -96,7 +96,7 @@ fn a_failed_read_is_an_error_and_changes_nothing() {
         let disk = disk.fork(nth);
         let plan = FaultPlan::default();
         plan.fail(Operation::Read, nth, Failure::Error(ErrorKind::Other));
-        let opened = open_faulty(&disk, &plan, INLINE);
+        let opened = open_faulty(&disk, &plan, inline_config());
         if plan.count(Operation::Read) < nth {
             assert!(opened.is_ok());
             assert!(nth > 15, "{nth}");
@@ -110,7 +110,7 @@ fn a_failed_read_is_an_error_and_changes_nothing() {
 #[test]
 fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
     let batches = batches(23, 40);
-    let (disk, mut log) = new_log(23, INLINE);
+    let (disk, mut log) = new_log(23, inline_config());
     let (acked, _) = write_each(&mut log, 1, &batches);
     drop(log);
     let mut refused = 0;
@@ -119,7 +119,7 @@ fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
             let disk = disk.fork(nth);
             let plan = FaultPlan::default();
             plan.fail(Operation::Read, nth, Failure::FlippedBit(bit));
-            match open_faulty(&disk, &plan, INLINE) {
+            match open_faulty(&disk, &plan, inline_config()) {
                 Ok((log, recovered)) => {
                     match check(&log, &recovered, &batches, acked) {
                         Ok(found) => assert_eq!(found, batches.len()),
@@ -137,7 +137,7 @@ fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
 
 #[test]
 fn a_reader_hands_on_the_errors_of_the_disk() {
-    let (_, plan, mut log) = new_faulty_log(24, INLINE);
+    let (_, plan, mut log) = new_faulty_log(24, inline_config());
     write_entries(&mut log, 1..=1, 50);
     plan.fail(Operation::Read, 1, Failure::Error(ErrorKind::Other));
     let failed = read(&log, Index(1)..Index(2), 1);

@@ -157,7 +157,7 @@ fn a_log_written_by_hand_from_the_page_is_read() {
     file(&*folder, "IDENTITY", &identity_file(1));
     file(&*folder, "0000000000000001.wal", &segment_file());
     file(&*folder, "0000000000000002.wal", &spare_file());
-    let (log, recovered) = open(&disk, INLINE).unwrap();
+    let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
     assert_eq!((recovered.store, recovered.is_substitute), (StoreId(STORE), false));
     let outline = recovered.outline;
@@ -177,7 +177,7 @@ fn the_identity_of_a_log_says_that_it_took_the_place_of_a_damaged_one() {
     let disk = SimulatedDisk::new(1);
     file(&*disk.folder(FOLDER), "IDENTITY", &identity_file(2));
     file(&*disk.folder(FOLDER), "0000000000000001.wal", &segment_file());
-    assert!(open(&disk, INLINE).unwrap().1.is_substitute);
+    assert!(open(&disk, inline_config()).unwrap().1.is_substitute);
 }
 
 /// Encodes a select (kind 7) or remove (kind 8) operation.

@@ -1,32 +1,33 @@
 //! Tests of the storage on a simulated disk that loses unsynced data, and on real file systems where simulation is not enough.
 
-#![allow(clippy::unwrap_used, reason = "what helps a test may fail it")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
-mod alone;
-mod continued;
+mod blocking;
+#[cfg(target_os = "linux")]
+mod btrfs;
+mod compat;
 mod crashes;
 mod damage;
 mod durability;
-mod endings;
-mod faults;
-mod full;
+mod fat;
+mod full_disk;
 mod fuzz;
 mod golden;
 mod groups;
 mod harness;
+mod io_errors;
 mod layout;
 mod matrix;
-mod modes;
-mod received;
-mod refusals;
+mod ownership;
+mod panics;
+mod permissions;
+mod received_snapshots;
+mod recycled_space;
+mod regressions;
 mod removal;
 mod restarts;
 mod reuse;
-mod review;
-mod room;
-mod shares;
+mod smb;
 mod snapshots;
+mod submit_and_wait;
 mod validation;
-#[cfg(target_os = "linux")]
-mod volumes;
-mod waiting;

@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use consensus_api::{Batch, Op, StorageError};
+use quorate_storage_file::FileLog;
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogOptions};
 
 use crate::harness::*;
 
@@ -76,9 +76,9 @@ impl Subject {
             (true, _) => 20 << 10,
             // The rest of the last written page is zeroed, so stale data remains only in later pages.
             (false, Files::Used) => 12 << 10,
-            (false, Files::New) => INLINE.segment_bytes,
+            (false, Files::New) => inline_config().segment_bytes,
         };
-        let (mut log, _) = open(&disk, FileLogOptions { segment_bytes, ..INLINE }).unwrap();
+        let (mut log, _) = open(&disk, inline_config().segment_bytes(segment_bytes)).unwrap();
         let (mut batches, mut dice) = (Vec::new(), Prng(3));
         if files == Files::Used {
             grow(&disk, &mut log, &mut batches, 8, &mut dice);
@@ -106,7 +106,7 @@ impl Subject {
     fn damage(&self, file: &Path, how: impl FnOnce(&mut Vec<u8>), tally: &mut Tally) {
         let copy = self.disk.fork(1);
         copy.damage(file, how);
-        match open(&copy, INLINE) {
+        match open(&copy, inline_config()) {
             Ok((log, recovered)) => {
                 let found = check(&log, &recovered, &self.batches, self.covered).unwrap();
                 if found == self.batches.len() {
@@ -203,7 +203,7 @@ fn a_sector_or_a_page_of_zeros_at_any_place() {
 fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
     for (marked, said) in [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))] {
         let subject = Subject::new(Files::Used, marked);
-        let (log, recovered) = open(&subject.disk, INLINE).unwrap();
+        let (log, recovered) = open(&subject.disk, inline_config()).unwrap();
         check(&log, &recovered, &subject.batches, subject.batches.len()).unwrap();
         let notes = recovered.notes;
         assert_eq!(notes.len(), usize::from(said.is_some()), "{notes:?}");
@@ -225,6 +225,6 @@ fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
         let last = of_now.flatten().filter(|at| bytes[at + 12] > 0).last().unwrap();
         bytes[last + 48 + 4] ^= 1;
     });
-    let (_, recovered) = open(&subject.disk, INLINE).unwrap();
+    let (_, recovered) = open(&subject.disk, inline_config()).unwrap();
     assert!(recovered.notes[0].contains("was being written when the node stopped"), "{:?}", recovered.notes);
 }

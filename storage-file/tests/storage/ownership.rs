@@ -11,13 +11,13 @@ use crate::harness::*;
 fn refusal(disk: &SimulatedDisk, change: impl FnOnce(&mut Identity)) -> StorageError {
     let mut identity = identity();
     change(&mut identity);
-    let mut log = FileLog::open_in(disk.folder(FOLDER), INLINE).unwrap();
+    let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), inline_config()).unwrap();
     log.attach(&identity).unwrap_err()
 }
 
 #[test]
 fn a_log_of_another_cluster_node_or_engine_is_refused_with_a_remedy() {
-    let (disk, _) = new_log(1, INLINE);
+    let (disk, _) = new_log(1, inline_config());
     let before = disk.counts();
     let errors = [
         ("cluster", refusal(&disk, |identity| identity.cluster = ClusterName::new("other").unwrap())),
@@ -30,24 +30,24 @@ fn a_log_of_another_cluster_node_or_engine_is_refused_with_a_remedy() {
         assert!(!remedy.is_empty());
     }
     assert_eq!(disk.counts(), before, "a refused log is not touched");
-    open(&disk, INLINE).unwrap();
+    open(&disk, inline_config()).unwrap();
 }
 
 #[test]
 fn the_store_keeps_its_number_and_another_store_has_another() {
     let disk = SimulatedDisk::new(2);
-    let store = open(&disk, INLINE).unwrap().1.store;
-    assert_eq!(open(&disk, INLINE).unwrap().1.store, store);
-    assert_ne!(open(&SimulatedDisk::new(3), INLINE).unwrap().1.store, store);
+    let store = open(&disk, inline_config()).unwrap().1.store;
+    assert_eq!(open(&disk, inline_config()).unwrap().1.store, store);
+    assert_ne!(open(&SimulatedDisk::new(3), inline_config()).unwrap().1.store, store);
 }
 
 #[test]
 fn a_segment_of_another_store_is_refused() {
     let (ours, theirs) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
-    drop(open(&ours, INLINE).unwrap());
-    drop(open(&theirs, INLINE).unwrap());
+    drop(open(&ours, inline_config()).unwrap());
+    drop(open(&theirs, inline_config()).unwrap());
     ours.damage(segment(2), |bytes| *bytes = theirs.bytes(segment(2)).unwrap());
-    let error = open(&ours, INLINE).unwrap_err();
+    let error = open(&ours, inline_config()).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { field: "store", .. }), "{error}");
 }
 
@@ -69,7 +69,7 @@ fn a_second_opener_is_kept_out_until_the_first_has_gone() {
 #[test]
 fn nothing_is_written_before_attach_and_attach_is_called_once() {
     let disk = SimulatedDisk::new(6);
-    let mut log = FileLog::open_in(disk.folder(FOLDER), INLINE).unwrap();
+    let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), inline_config()).unwrap();
     assert!(matches!(log.submit(WriteSeq(1), Batch::new()), Err(StorageError::Unsupported { .. })));
     assert_eq!(disk.counts().operations, 0);
     log.attach(&identity()).unwrap();
@@ -81,16 +81,16 @@ fn a_creation_that_the_power_cut_short_begins_anew() {
     for power_off_at in 1..20 {
         let disk = SimulatedDisk::new(power_off_at);
         power_fails_in(&disk, power_off_at);
-        drop(open(&disk, INLINE));
+        drop(open(&disk, inline_config()));
         disk.crash();
-        let (_, recovered) = open(&disk, INLINE).unwrap();
+        let (_, recovered) = open(&disk, inline_config()).unwrap();
         assert_eq!(recovered.outline, consensus_api::LogSummary::default());
     }
 }
 
 /// Returns the error for a log whose segment header has the writer version `writer` and the minimum reader version `reader`.
 fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
-    let (disk, _) = new_log(7, INLINE);
+    let (disk, _) = new_log(7, inline_config());
     disk.damage(segment(2), |bytes| {
         for at in [0, 2048] {
             (bytes[at + 8], bytes[at + 10]) = (writer, reader);
@@ -98,7 +98,7 @@ fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
             put_crc(bytes, at + 12, &[&header[..12], &header[16..]]);
         }
     });
-    open(&disk, INLINE).unwrap_err()
+    open(&disk, inline_config()).unwrap_err()
 }
 
 #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus_api::{Index, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::faulty::Operation;
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogOptions};
+use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;
 use crate::snapshots;
@@ -16,7 +16,7 @@ use crate::snapshots;
 /// Opens a log with one entry. While the returned flag is set, the operation `at` panics on files whose name ends with `suffix`.
 fn breaking(
     disk: &SimulatedDisk,
-    options: FileLogOptions,
+    options: FileLogConfig,
     at: Operation,
     ending: &'static str,
 ) -> (FileLog, Arc<AtomicBool>) {
@@ -41,7 +41,7 @@ fn names_the_cause<T>(result: Result<T, StorageError>) {
 
 #[test]
 fn a_panic_while_the_log_is_written_ends_it_with_the_cause() {
-    for options in [THREADED, INLINE] {
+    for options in [threaded_config(), inline_config()] {
         let disk = SimulatedDisk::new(41);
         let (mut log, breaks) = breaking(&disk, options, Operation::Sync, "");
         breaks.store(true, Ordering::SeqCst);
@@ -51,14 +51,14 @@ fn a_panic_while_the_log_is_written_ends_it_with_the_cause() {
         breaks.store(false, Ordering::SeqCst);
         drop(log);
         // The lock is released, and the acknowledged entry is intact.
-        assert!(open(&disk, INLINE).unwrap().1.outline.last() >= Index(1));
+        assert!(open(&disk, inline_config()).unwrap().1.outline.last() >= Index(1));
     }
 }
 
 #[test]
 fn who_writes_and_waits_is_not_left_waiting_by_a_panic() {
     let disk = SimulatedDisk::new(42);
-    let (mut log, breaks) = breaking(&disk, THREADED, Operation::Sync, "");
+    let (mut log, breaks) = breaking(&disk, threaded_config(), Operation::Sync, "");
     breaks.store(true, Ordering::SeqCst);
     let batch = || put([entry(2, 1, 50)]);
     names_the_cause(log.submit_and_wait(WriteSeq(2), batch()));
@@ -68,7 +68,7 @@ fn who_writes_and_waits_is_not_left_waiting_by_a_panic() {
 #[test]
 fn a_panic_while_entries_are_read_is_reported_and_the_next_reader_is_served() {
     let disk = SimulatedDisk::new(43);
-    let (log, breaks) = breaking(&disk, THREADED, Operation::Read, "");
+    let (log, breaks) = breaking(&disk, threaded_config(), Operation::Read, "");
     breaks.store(true, Ordering::SeqCst);
     names_the_cause(read_all(&log));
     breaks.store(false, Ordering::SeqCst);
@@ -78,7 +78,7 @@ fn a_panic_while_entries_are_read_is_reported_and_the_next_reader_is_served() {
 #[test]
 fn a_panic_while_a_snapshot_is_written_is_reported_and_the_next_one_is_written() {
     let disk = SimulatedDisk::new(44);
-    let (log, breaks) = breaking(&disk, THREADED, Operation::Write, "0.new");
+    let (log, breaks) = breaking(&disk, threaded_config(), Operation::Write, "0.new");
     breaks.store(true, Ordering::SeqCst);
     names_the_cause(snapshots::write(&log, 1, b"state"));
     breaks.store(false, Ordering::SeqCst);
@@ -90,7 +90,7 @@ fn a_panic_while_a_snapshot_is_written_is_reported_and_the_next_one_is_written()
 #[test]
 fn a_panic_in_the_background_ends_the_log_with_the_cause() {
     let disk = SimulatedDisk::new(45);
-    let (mut log, breaks) = breaking(&disk, THREADED, Operation::Write, ".new");
+    let (mut log, breaks) = breaking(&disk, threaded_config(), Operation::Write, ".new");
     breaks.store(true, Ordering::SeqCst);
     for index in 2..1000 {
         if log.submit(WriteSeq(index), put([entry(index, 1, 900)])).is_err() {
@@ -115,7 +115,7 @@ fn who_gives_up_a_snapshot_does_not_wait_until_its_file_is_removed() {
             removed.lock().unwrap().push(thread::current().id());
         }
     });
-    let (log, _) = open_in(folder, THREADED).unwrap();
+    let (log, _) = open_in(folder, threaded_config()).unwrap();
     let mut writer = block_on(log.snapshots().begin(&snapshots::mark(1))).unwrap();
     block_on(writer.append(Bytes::from_static(b"some of it"))).unwrap();
     drop(writer);

@@ -32,7 +32,7 @@ fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Resul
 
 /// Returns a disk whose log was closed after receiving the first `upto` bytes of a snapshot.
 fn received_in_part(seed: u64, delivery: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
-    let (disk, log) = new_log(seed, INLINE);
+    let (disk, log) = new_log(seed, inline_config());
     let mut writer = receive(&log, delivery);
     append(&mut *writer, content, upto).unwrap();
     drop((writer, log));
@@ -55,7 +55,7 @@ fn receive_rest(log: &FileLog, delivery: &IncomingSnapshot, content: &[u8]) -> u
 fn a_killed_receiver_resumes_where_it_was() {
     let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
     for (received, kept) in [(0, 0), (1000, 0), (BLOCK, BLOCK), (LEN - 1, 2 * BLOCK), (LEN, 2 * BLOCK)] {
-        for options in [INLINE, THREADED] {
+        for options in [inline_config(), threaded_config()] {
             let (disk, log) = new_log(1, options);
             let mut writer = receive(&log, &delivery);
             append(&mut *writer, &bytes, received).unwrap();
@@ -73,7 +73,7 @@ fn a_killed_receiver_resumes_where_it_was() {
 fn a_receiver_that_stops_in_order_resumes_where_it_was() {
     let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
     let disk = received_in_part(2, &delivery, &bytes, BLOCK + 5);
-    let (log, _) = open(&disk, INLINE).unwrap();
+    let (log, _) = open(&disk, inline_config()).unwrap();
     assert_eq!(receive_rest(&log, &delivery, &bytes), BLOCK);
 }
 
@@ -83,7 +83,7 @@ fn what_came_of_another_generation_is_not_gone_on_with() {
     let (bytes, other, mut newer) = (content(9, LEN), content(10, LEN), delivery(9, 7, LEN));
     let disk = received_in_part(4, &newer, &bytes, 2 * BLOCK);
     newer.mark.generation.round += 1;
-    let (log, _) = open(&disk, INLINE).unwrap();
+    let (log, _) = open(&disk, inline_config()).unwrap();
     assert_eq!(receive_rest(&log, &newer, &other), 0);
 }
 
@@ -94,7 +94,7 @@ fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
     let mut gone_on_with = 0;
     for seed in 0..6 {
         for power_off_at in 1.. {
-            let (disk, log) = new_log(seed << 32 | power_off_at, INLINE);
+            let (disk, log) = new_log(seed << 32 | power_off_at, inline_config());
             let at = power_fails_in(&disk, power_off_at);
             let attempt = |log: &FileLog| {
                 let mut writer = block_on(log.snapshots().receive(&delivery))?;
@@ -104,12 +104,12 @@ fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
             let done = attempt(&log).is_ok() && disk.counts().operations < at;
             disk.crash();
             drop(log);
-            let (log, _) = open(&disk, INLINE).unwrap();
+            let (log, _) = open(&disk, inline_config()).unwrap();
             power_fails_in(&disk, 1 + seed);
             let _ = attempt(&log);
             disk.crash();
             drop(log);
-            let (log, _) = open(&disk, INLINE).unwrap();
+            let (log, _) = open(&disk, inline_config()).unwrap();
             match latest(&log).unwrap() {
                 Some(whole) => assert!(read(&*whole).unwrap() == bytes),
                 None => gone_on_with += usize::from(receive_rest(&log, &delivery, &bytes) > 0),
@@ -134,7 +134,7 @@ fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
     for at in places {
         let damaged = disk.fork(at as u64);
         damaged.damage(&path, |bytes| bytes[at] ^= 1 << (at % 8));
-        let (log, _) = open(&damaged, INLINE).unwrap();
+        let (log, _) = open(&damaged, inline_config()).unwrap();
         let there = receive_rest(&log, &delivery, &bytes);
         // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
         let sound = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
@@ -143,12 +143,12 @@ fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
     for (cut, sound) in [(0, 0), (header - 1, 0), (header + BLOCK + 7, 0), (header + BLOCK + 8, BLOCK)] {
         let damaged = disk.fork(cut as u64);
         damaged.damage(&path, |bytes| bytes.truncate(cut));
-        let (log, _) = open(&damaged, INLINE).unwrap();
+        let (log, _) = open(&damaged, inline_config()).unwrap();
         assert_eq!(receive_rest(&log, &delivery, &bytes), sound, "cut at {cut}");
     }
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
-    let (log, _) = open(&longer, INLINE).unwrap();
+    let (log, _) = open(&longer, inline_config()).unwrap();
     assert_eq!(receive_rest(&log, &delivery, &bytes), 2 * BLOCK, "what follows is cut off");
 }
 
@@ -157,14 +157,14 @@ fn another_snapshot_is_begun_anew_and_what_came_of_the_one_before_goes() {
     let bytes = content(9, LEN);
     let others = [delivery(10, 7, LEN), delivery(9, 7, LEN - 1), delivery(8, 7, LEN)];
     for other in others {
-        let (disk, log) = new_log(4, INLINE);
+        let (disk, log) = new_log(4, inline_config());
         append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
         assert_eq!(snapshot_files(&disk), 1, "it stays");
         assert_eq!(receive_rest(&log, &other, &content(5, other.len as usize)), 0);
         assert_eq!(snapshot_files(&disk), 1);
     }
     // Transfers from 2 senders use separate files, because their bytes may differ.
-    let (disk, log) = new_log(5, INLINE);
+    let (disk, log) = new_log(5, inline_config());
     append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
     let mut second = receive(&log, &delivery(9, 8, LEN));
     assert_eq!(second.len(), 0);
@@ -180,12 +180,12 @@ fn another_snapshot_is_begun_anew_and_what_came_of_the_one_before_goes() {
 fn what_came_in_part_goes_once_an_own_snapshot_is_as_new() {
     let bytes = content(9, LEN);
     for (own, left) in [(8, 2), (9, 1), (10, 1)] {
-        let (disk, log) = new_log(8, INLINE);
+        let (disk, log) = new_log(8, inline_config());
         append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
         crate::snapshots::write(&log, own, b"own").unwrap();
         assert_eq!(snapshot_files(&disk), left, "an own snapshot of entry {own}");
     }
-    let (disk, log) = new_log(9, INLINE);
+    let (disk, log) = new_log(9, inline_config());
     let mut under_way = receive(&log, &delivery(9, 7, LEN));
     append(&mut *under_way, &bytes, BLOCK).unwrap();
     crate::snapshots::write(&log, 10, b"own").unwrap();
@@ -200,7 +200,7 @@ fn what_came_in_part_goes_once_an_own_snapshot_is_as_new() {
 fn what_could_not_be_written_is_not_gone_on_with() {
     let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
     for after in 1..6 {
-        let (disk, log) = new_log(6, INLINE);
+        let (disk, log) = new_log(6, inline_config());
         let at = disk.counts().operations + after;
         disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::Other)), ..Faults::default() });
         let attempt = || {
@@ -213,7 +213,7 @@ fn what_could_not_be_written_is_not_gone_on_with() {
         assert_eq!(receive_rest(&log, &delivery, &bytes), 0, "operation {after}");
         disk.crash();
         drop(log);
-        let (log, _) = open(&disk, INLINE).unwrap();
+        let (log, _) = open(&disk, inline_config()).unwrap();
         assert!(read(&*latest(&log).unwrap().unwrap()).unwrap() == bytes);
     }
 }
@@ -221,7 +221,7 @@ fn what_could_not_be_written_is_not_gone_on_with() {
 /// Otherwise a receiver that has a part of the first snapshot would get the rest of the second snapshot.
 #[test]
 fn of_two_snapshots_of_one_mark_the_first_stays() {
-    let (disk, log) = new_log(7, INLINE);
+    let (disk, log) = new_log(7, inline_config());
     crate::snapshots::write(&log, 9, b"first").unwrap();
     crate::snapshots::write(&log, 9, b"second").unwrap();
     assert_eq!(read(&*latest(&log).unwrap().unwrap()).unwrap(), b"first");

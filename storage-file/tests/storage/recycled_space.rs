@@ -33,7 +33,7 @@ impl Full {
 
     /// Creates an empty log on a disk without a space limit.
     fn unfilled() -> Self {
-        let (disk, plan, log) = new_faulty_log(1, INLINE);
+        let (disk, plan, log) = new_faulty_log(1, inline_config());
         Self { disk, plan, log, batches: Vec::new() }
     }
 
@@ -112,7 +112,7 @@ fn whatever_operation_the_power_fails_at_while_room_is_given_back_the_log_is_who
         drop(log);
         disk.crash();
         assert_holds(&disk, &batches, batches.len(), power_off_at);
-        assert!(!finished || snapshots::latest(&open(&disk, INLINE).unwrap().0).unwrap().is_some());
+        assert!(!finished || snapshots::latest(&open(&disk, inline_config()).unwrap().0).unwrap().is_some());
         if done {
             break;
         }
@@ -169,7 +169,7 @@ fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
             let _ = held.lock().unwrap().recv();
         }
     });
-    let (log, _) = open_faulty(&disk, &plan, THREADED).unwrap();
+    let (log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
     // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test only covers less.
     std::thread::sleep(Duration::from_millis(200));
     let begun = Instant::now();

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use consensus_api::{
     Entry, EntryKind, Index, LogStorage, LogTime, Op, ProposalId, StorageError, StoreId, WriteSeq,
 };
+use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLogOptions, RecoveryMode};
 
 use crate::fuzz::{number, seal};
 use crate::harness::*;
@@ -17,9 +17,9 @@ use crate::harness::*;
 #[test]
 fn a_segment_whose_whole_header_page_is_lost_is_refused() {
     let disk = SimulatedDisk::new(1);
-    write_entries(&mut open(&disk, INLINE).unwrap().0, 1..=3, 40);
+    write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=3, 40);
     disk.damage(segment(2), |bytes| bytes[..4096].fill(0));
-    let error = open(&disk, INLINE).unwrap_err();
+    let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(&error, StorageError::Corrupt { file, .. } if *file == segment(2)), "{error}");
     assert!(error.to_string().contains("its header is gone"), "{error}");
 }
@@ -28,11 +28,11 @@ fn a_segment_whose_whole_header_page_is_lost_is_refused() {
 #[test]
 fn a_missing_last_segment_is_refused() {
     let disk = SimulatedDisk::new(2);
-    write_entries(&mut open(&disk, INLINE).unwrap().0, 1..=30, 500);
+    write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=30, 500);
     for path in segments(&disk).iter().rev().take(2) {
         disk.folder(FOLDER).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
     }
-    let error = open(&disk, INLINE).unwrap_err();
+    let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
@@ -40,7 +40,7 @@ fn a_missing_last_segment_is_refused() {
 #[test]
 fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
     // The entry is larger than a segment, so the segment is extended.
-    let (disk, mut log) = new_log(3, INLINE);
+    let (disk, mut log) = new_log(3, inline_config());
     write_entries(&mut log, 1..=1, 20_000);
     disk.kill();
     drop(log);
@@ -50,7 +50,7 @@ fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
     for len in (4096..len).step_by(101) {
         let copy = disk.fork(len as u64);
         copy.damage(&path, |bytes| bytes.truncate(len));
-        let error = open(&copy, INLINE).unwrap_err();
+        let error = open(&copy, inline_config()).unwrap_err();
         assert!(matches!(&error, StorageError::Corrupt { file, .. } if *file == path), "{len}: {error}");
     }
 }
@@ -61,7 +61,7 @@ fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
 fn an_uncertain_end_of_the_log_is_reported() {
     let mut lost = 0;
     for count in 1..=40 {
-        let (disk, mut log) = new_log(count, INLINE);
+        let (disk, mut log) = new_log(count, inline_config());
         write_entries(&mut log, 1..=count, 20);
         disk.kill();
         drop(log);
@@ -69,7 +69,7 @@ fn an_uncertain_end_of_the_log_is_reported() {
             let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
             bytes[end / 512 * 512..=end].fill(0);
         });
-        let Ok((log, recovered)) = open(&disk, INLINE) else { continue };
+        let Ok((log, recovered)) = open(&disk, inline_config()) else { continue };
         let there = read_all(&log).unwrap().len() as u64;
         lost += u64::from(there < count);
         assert!(there == count || !recovered.notes.is_empty(), "{there} of {count}");
@@ -82,7 +82,7 @@ fn an_uncertain_end_of_the_log_is_reported() {
 /// A segment has up to 64 MiB, of which only the end may not be durable.
 #[test]
 fn a_start_writes_again_only_what_may_not_be_durable() {
-    let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
+    let options = inline_config().segment_bytes(1 << 20);
     let (disk, mut log) = new_log(4, options);
     // Write enough that the start does not copy the segment into a new file.
     write_entries(&mut log, 1..=600, 1000);
@@ -102,7 +102,7 @@ fn a_start_writes_again_only_what_may_not_be_durable() {
 fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
     for power_off_at in 0..30 {
         let disk = SimulatedDisk::new(power_off_at);
-        let (mut log, recovered) = open(&disk, INLINE).unwrap();
+        let (mut log, recovered) = open(&disk, inline_config()).unwrap();
         write_entries(&mut log, 1..=69, 500);
         crate::snapshots::write(&log, 30, b"a state").unwrap();
         write(&mut log, 70, [Op::Put(entry(70, 1, 500)), compact(30, 1)].into_iter().collect());
@@ -111,7 +111,7 @@ fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
         let segments = segments(&disk);
         assert!(segments[0] > segment(5), "{segments:?}");
         disk.damage(&segments[1], |bytes| bytes[5300] ^= 1);
-        let confirmed = FileLogOptions { confirmed: RecoveryMode::UnsafeTruncate(recovered.store), ..INLINE };
+        let confirmed = inline_config().confirmed(RecoveryMode::UnsafeTruncate(recovered.store));
         if power_off_at > 0 {
             power_fails_in(&disk, power_off_at);
             drop(open(&disk, confirmed));
@@ -122,7 +122,7 @@ fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
         let read: Vec<u64> = read_all(&log).unwrap().iter().map(|entry| entry.index.0).collect();
         assert_eq!(read, [31, 32, 33, 34], "{power_off_at}: {:?}", recovered.notes);
         drop(log);
-        assert_eq!(open(&disk, INLINE).unwrap().1.outline.last(), Index(34));
+        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last(), Index(34));
     }
 }
 
@@ -130,7 +130,7 @@ fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
 #[test]
 fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
     let disk = SimulatedDisk::new(23);
-    let (mut log, recovered) = open(&disk, INLINE).unwrap();
+    let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 1..=60, 500);
     crate::snapshots::write(&log, 40, b"a state").unwrap();
     disk.kill();
@@ -138,8 +138,8 @@ fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
     for path in &segments(&disk)[..4] {
         disk.folder(FOLDER).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
     }
-    let options = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
-    let confirmed = FileLogOptions { confirmed: RecoveryMode::UnsafeTruncate(recovered.store), ..options };
+    let options = inline_config().segment_bytes(64 << 10);
+    let confirmed = options.confirmed(RecoveryMode::UnsafeTruncate(recovered.store));
     assert_eq!(open(&disk, confirmed).unwrap().1.outline.compacted, Index(40));
     assert_eq!(open(&disk, options).unwrap().1.outline.compacted, Index(40));
 }
@@ -157,7 +157,7 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
         ("flags", alone, flags),
         ("flags of large entries", large, flags),
     ] {
-        let (disk, mut log) = new_log(18, INLINE);
+        let (disk, mut log) = new_log(18, inline_config());
         let behind_first = (2..).zip(sizes).map(|(index, bytes)| entry(index, 1, *bytes));
         write_entries(&mut log, 1..=1, 40);
         write(&mut log, 2, put(behind_first));
@@ -170,10 +170,11 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
             bytes[second + 48 + at] = to;
             seal(bytes);
         });
-        let refusal = open(&disk, INLINE).map(|(_, recovered)| recovered.notes).unwrap_err().to_string();
+        let refusal =
+            open(&disk, inline_config()).map(|(_, recovered)| recovered.notes).unwrap_err().to_string();
         assert!(refusal.contains("all its checksums are right"), "{what}: {refusal}");
         // Quarantine must not apply: after a downgrade, every node of a cluster may have such a log.
-        let quarantine = FileLogOptions { confirmed: RecoveryMode::Quarantine, ..INLINE };
+        let quarantine = inline_config().confirmed(RecoveryMode::Quarantine);
         assert_eq!(open(&disk, quarantine).map(drop).unwrap_err().to_string(), refusal, "{what}");
     }
 }
@@ -183,7 +184,7 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
 fn what_no_start_could_read_is_not_acknowledged() {
     let large = Bytes::from(vec![7; (64 << 20) + 1]);
     for (index, flags, body) in [(1, 0, large), (1, 1, Bytes::new()), (u64::MAX, 0, Bytes::new())] {
-        let (_, mut log) = new_log(15, INLINE);
+        let (_, mut log) = new_log(15, inline_config());
         let mut entry = Entry::new(EntryKind::Digest, 0, ProposalId::default(), LogTime(1), body);
         (entry.index, entry.flags) = (Index(index), flags);
         assert!(matches!(log.submit(WriteSeq(1), put([entry])), Err(StorageError::Poisoned)));
@@ -194,7 +195,7 @@ fn what_no_start_could_read_is_not_acknowledged() {
 /// The padding of an end marker has no checksum. Both recovery and readers must skip it.
 #[test]
 fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
-    let (disk, mut log) = new_log(14, THREADED);
+    let (disk, mut log) = new_log(14, threaded_config());
     for index in 1..=2 {
         write_entries(&mut log, index..=index, 40);
         std::thread::sleep(Duration::from_millis(200));
@@ -202,7 +203,7 @@ fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
     drop(log);
     // The first batch takes 48 + 16 + 72 + 44 + 4 bytes, and the next batch header 48.
     disk.damage(segment(2), |bytes| bytes[4096 + 184 + 48 + 20] ^= 1);
-    let (log, recovered) = open(&disk, INLINE).unwrap();
+    let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(2));
     assert_eq!(read_all(&log).unwrap().len(), 2);
 }
@@ -210,7 +211,7 @@ fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
 /// Returns a log with an entry that was corrupted in memory before it was written, and the log's store ID.
 fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(19);
-    let (mut log, recovered) = open(&disk, INLINE).unwrap();
+    let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     let mut changed = entry(2, 1, bytes);
     changed.checksum ^= 1;
     write(&mut log, 1, put([entry(1, 1, bytes), changed]));
@@ -221,7 +222,7 @@ fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
 #[test]
 fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
     let (disk, store) = spoilt(300);
-    let refusal = open(&disk, INLINE).unwrap_err().to_string();
+    let refusal = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(
         refusal.contains("entries 1 to 2: checksum ") && refusal.contains(&store.to_string()),
         "{refusal}"
@@ -232,7 +233,7 @@ fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
 #[test]
 fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
     let (disk, store) = spoilt(40);
-    let (log, _) = open(&disk, INLINE).unwrap();
+    let (log, _) = open(&disk, inline_config()).unwrap();
     let refusal = read_all(&log).unwrap_err().to_string();
     assert!(
         refusal.contains("RecoveryMode::Quarantine") && refusal.contains(&store.to_string()),
@@ -240,14 +241,14 @@ fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
     );
     drop(log);
     let confirmed = RecoveryMode::Quarantine;
-    let (_, anew) = open(&disk, FileLogOptions { confirmed, ..INLINE }).unwrap();
+    let (_, anew) = open(&disk, inline_config().confirmed(confirmed)).unwrap();
     assert_ne!(anew.store, store, "the node starts from the log that it cannot read: {refusal}");
 }
 
 /// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.
 #[test]
 fn damage_does_not_name_only_the_entries_that_are_sound() {
-    let options = FileLogOptions { segment_bytes: 1 << 20, ..INLINE };
+    let options = inline_config().segment_bytes(1 << 20);
     let (disk, mut log) = new_log(22, options);
     write(&mut log, 1, put((1..=2000).map(|index| entry(index, 1, 8))));
     drop(log);
@@ -259,7 +260,7 @@ fn damage_does_not_name_only_the_entries_that_are_sound() {
 /// The next batch number must not be derived from that header, because the number would be invalid.
 #[test]
 fn a_header_of_the_highest_number_in_a_torn_tail_does_no_harm() {
-    let (disk, mut log) = new_log(16, INLINE);
+    let (disk, mut log) = new_log(16, inline_config());
     write_entries(&mut log, 1..=1, 40);
     disk.kill();
     drop(log);
@@ -272,8 +273,8 @@ fn a_header_of_the_highest_number_in_a_torn_tail_does_no_harm() {
         header[4..8].copy_from_slice(&crc32c::crc32c(&covered).to_le_bytes());
         bytes[at..at + 48].copy_from_slice(&header);
     });
-    let (mut log, _) = open(&disk, INLINE).unwrap();
+    let (mut log, _) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 2..=2, 40);
     drop(log);
-    assert_eq!(open(&disk, INLINE).unwrap().1.outline.last(), Index(2));
+    assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last(), Index(2));
 }

@@ -1,7 +1,7 @@
 //! Tests compaction, the removal of segments, and reads across segments.
 
 use consensus_api::{Batch, Entry, Generation, Index, LogReader, LogStorage, NodeId, Op, WriteSeq};
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::simulated::Faults;
 
 use crate::harness::*;
@@ -12,7 +12,7 @@ fn compaction(upto: u64) -> Batch {
 
 #[test]
 fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
-    let (disk, mut log) = new_log(1, INLINE);
+    let (disk, mut log) = new_log(1, inline_config());
     log.submit(WriteSeq(0), [hard_state(5)].into_iter().collect()).unwrap();
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
@@ -35,7 +35,7 @@ fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
     assert!(segments(&disk)[0] > compacted_in[0]);
     disk.crash();
     drop(log);
-    let (log, recovered) = open(&disk, INLINE).unwrap();
+    let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.compacted, Index(60));
     assert_eq!(recovered.outline.compacted_generation, Generation::new(1, NodeId(1)));
     assert_eq!(
@@ -51,7 +51,7 @@ fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
 fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
     for power_off_at in 1..40 {
         for seed in 0..8 {
-            let (disk, mut log) = new_log(seed, INLINE);
+            let (disk, mut log) = new_log(seed, inline_config());
             write_entries(&mut log, 1..=30, 500);
             let truncated: Batch = [Op::TruncateFrom(Index(3))].into_iter().collect();
             log.submit(WriteSeq(31), truncated).unwrap();
@@ -64,7 +64,7 @@ fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
             let acked = matches!(poll(&mut log), std::task::Poll::Ready(Ok(_)));
             drop(log);
             disk.crash();
-            let (log, recovered) = open(&disk, INLINE).unwrap();
+            let (log, recovered) = open(&disk, inline_config()).unwrap();
             assert_eq!(recovered.outline.last(), Index(20));
             assert!(!acked || recovered.outline.compacted == Index(18));
             let entries = read_all(&log).unwrap();
@@ -75,7 +75,7 @@ fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
 
 #[test]
 fn a_removal_that_fails_stops_there_and_is_tried_again() {
-    let (disk, mut log) = new_log(2, INLINE);
+    let (disk, mut log) = new_log(2, inline_config());
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
     // 4 operations write and sync the compaction and the oldest needed segment. Operation 5 is the first removal.
@@ -89,7 +89,7 @@ fn a_removal_that_fails_stops_there_and_is_tried_again() {
 
 #[test]
 fn reads_stop_at_their_limits_and_return_at_least_one() {
-    let (_, mut log) = new_log(3, INLINE);
+    let (_, mut log) = new_log(3, inline_config());
     write_entries(&mut log, 1..=20, 500);
     log.submit(WriteSeq(21), put((21..=40).map(|index| entry(index, 1, 10)))).unwrap();
     log.submit(WriteSeq(22), put([entry(25, 2, 20), entry(50, 2, 20)])).unwrap();
@@ -115,7 +115,7 @@ fn reads_stop_at_their_limits_and_return_at_least_one() {
 
 #[test]
 fn a_batch_larger_than_a_segment_makes_its_segment_longer() {
-    for options in [INLINE, THREADED] {
+    for options in [inline_config(), threaded_config()] {
         let (disk, mut log) = new_log(4, options);
         let large = [entry(1, 1, 10), entry(2, 1, 300_000), entry(3, 1, 10)];
         for (seq, entry) in (1..).zip(&large) {
@@ -131,7 +131,7 @@ fn a_batch_larger_than_a_segment_makes_its_segment_longer() {
 #[test]
 fn a_reader_beside_the_writer_sees_whole_batches_and_all_that_was_reported() {
     let folder = tempfile::tempdir().unwrap();
-    let options = FileLogOptions { segment_bytes: 32 << 10, ..FileLogOptions::default() };
+    let options = FileLogConfig::default().segment_bytes(32 << 10);
     let (mut log, _) = open_at(folder.path(), options).unwrap();
     let reader = log.reader();
     let (told, reported) = std::sync::mpsc::sync_channel::<u64>(2);

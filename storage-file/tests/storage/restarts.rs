@@ -5,7 +5,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus_api::{Batch, Index, LogStorage};
-use quorate_storage_file::FileLogOptions;
 use quorate_storage_file::faulty::{FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 
@@ -15,7 +14,7 @@ use crate::harness::*;
 #[test]
 #[ignore = "takes long"]
 fn starts_do_not_add_up_to_files() {
-    let options = FileLogOptions { segment_bytes: 128 << 10, ..INLINE };
+    let options = inline_config().segment_bytes(128 << 10);
     let disk = SimulatedDisk::new(31);
     let mut batches: Vec<Batch> = Vec::new();
     let mut written = 0;
@@ -40,13 +39,13 @@ fn starts_do_not_add_up_to_files() {
 
 #[test]
 fn a_log_of_many_segments_holds_few_files_open() {
-    let (disk, mut log) = new_log(32, INLINE);
+    let (disk, mut log) = new_log(32, inline_config());
     let batches: Vec<Batch> = (1..=400).map(|index| put([entry(index, 1, 900)])).collect();
     write_entries(&mut log, 1..=400, 900);
     drop(log);
     let segments = segments(&disk).len();
     let plan = FaultPlan::default();
-    let (mut log, recovered) = open_in(plan.over(disk.folder(FOLDER)), INLINE).unwrap();
+    let (mut log, recovered) = open_in(plan.over(disk.folder(FOLDER)), inline_config()).unwrap();
     assert_eq!(check(&log, &recovered, &batches, 400), Ok(400));
     // Write as many segments again.
     write_entries(&mut log, 401..=800, 900);
@@ -67,7 +66,7 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
             let _ = held.lock().unwrap_or_else(PoisonError::into_inner).recv();
         }
     });
-    let (mut log, _) = open_in(folder, THREADED).unwrap();
+    let (mut log, _) = open_in(folder, threaded_config()).unwrap();
     let (snapshots, (told, found)) = (log.snapshots(), mpsc::channel());
     std::thread::spawn(move || told.send(block_on(snapshots.latest()).unwrap().is_none()));
     let found = found.recv_timeout(Duration::from_secs(20));
@@ -80,7 +79,7 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
 #[test]
 fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() {
     let began = Instant::now();
-    let (disk, mut log) = new_log(35, FileLogOptions { segment_bytes: 16 << 20, ..THREADED });
+    let (disk, mut log) = new_log(35, threaded_config().segment_bytes(16 << 20));
     write_entries(&mut log, 1..=1, 50);
     while !segments(&disk).contains(&segment(3)) {
         assert!(began.elapsed() < Duration::from_secs(60), "the next segment is never filled");
@@ -93,7 +92,7 @@ fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() 
 /// at the next start.
 #[test]
 fn a_start_outdates_older_copies_at_once() {
-    let options = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
+    let options = inline_config().segment_bytes(64 << 10);
     let (disk, mut log) = new_log(34, options);
     write(&mut log, 1, put([entry(1, 1, 50)]));
     write(&mut log, 2, [compact(1, 1)].into_iter().collect());
@@ -111,19 +110,22 @@ fn a_start_outdates_older_copies_at_once() {
 /// The power fails during a rotation, and only the new segment's header reaches the disk. The vote is then only in older segments.
 #[test]
 fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
-    let (disk, mut log) = new_log(36, INLINE);
+    let (disk, mut log) = new_log(36, inline_config());
     write(&mut log, 1, [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))].into_iter().collect());
     write_entries(&mut log, 2..=2, 2000);
     disk.kill();
     drop(log);
     assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"), "the second entry began a segment");
     disk.damage(segment(3), |bytes| bytes[4096..].fill(0));
-    let (mut log, recovered) = open(&disk, INLINE).unwrap();
+    let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(1));
     write(&mut log, 1, [compact(1, 1)].into_iter().collect());
     // Kill instead of closing, because closing would start another segment.
     disk.kill();
     drop(log);
     assert!(disk.bytes(segment(2)).is_none());
-    assert_eq!(open(&disk, INLINE).unwrap().1.outline.hard_state.as_deref(), Some(&7_u64.to_le_bytes()[..]));
+    assert_eq!(
+        open(&disk, inline_config()).unwrap().1.outline.hard_state.as_deref(),
+        Some(&7_u64.to_le_bytes()[..])
+    );
 }

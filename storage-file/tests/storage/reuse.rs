@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, Op, StorageError};
-use quorate_storage_file::FileLogOptions;
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
 
 use crate::crashes::{Seen, live};
@@ -107,7 +106,7 @@ fn a_file_whose_removal_may_be_undone_is_not_written_over() {
     (41..80).step_by(10).for_each(|index| batches[index - 1].push(compact(index as u64 - 10, 1)));
     for failed in 1..30 {
         for power_off in 1..40 {
-            let (disk, mut log) = new_log(failed << 8 | power_off, INLINE);
+            let (disk, mut log) = new_log(failed << 8 | power_off, inline_config());
             write_entries(&mut log, 1..=40, 500);
             let began = disk.counts().operations;
             let fail_at = Some((began + failed, ErrorKind::Other));
@@ -130,7 +129,7 @@ struct Reused {
 
 impl Reused {
     fn new(is_closed: bool) -> Self {
-        let (disk, mut log) = new_log(8, INLINE);
+        let (disk, mut log) = new_log(8, inline_config());
         let mut batches = Vec::new();
         for index in 1..=60 {
             write_next(&mut log, &mut batches, put([entry(index, 1, 300 + index as usize)]));
@@ -150,7 +149,7 @@ impl Reused {
 /// The segments are large enough that stale bytes still follow the end marker.
 #[test]
 fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not() {
-    let options = FileLogOptions { segment_bytes: 32 << 10, ..INLINE };
+    let options = inline_config().segment_bytes(32 << 10);
     for is_closed in [true, false] {
         let (disk, mut log) = new_log(9, options);
         write_entries(&mut log, 1..=299, 500);
@@ -168,7 +167,7 @@ fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not
 /// A partial write to such a page would make the kernel read the page from disk first.
 #[test]
 fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
-    let (disk, mut log) = new_log(10, FileLogOptions { segment_bytes: 32 << 10, ..INLINE });
+    let (disk, mut log) = new_log(10, inline_config().segment_bytes(32 << 10));
     let mut before_leftovers = 0;
     for index in 1..=420 {
         // The length distinguishes new entries from stale entries.
@@ -209,7 +208,7 @@ fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains(
             for at in (0..len).step_by(step) {
                 let copy = subject.disk.fork(at as u64);
                 copy.damage(&path, |bytes| bytes[at..at + step].copy_from_slice(&before[at..at + step]));
-                match open(&copy, INLINE) {
+                match open(&copy, inline_config()) {
                     Ok((log, recovered)) => {
                         let all = subject.batches.len();
                         // After a kill, no end marker confirms the last batch, and only the last batch's header confirms the batch before
@@ -237,7 +236,7 @@ fn told_by_its_place(index: u64, round: u64) -> Entry {
 
 #[test]
 fn readers_beside_a_log_whose_files_are_used_again_and_again_read_what_was_written() {
-    let (disk, mut log) = new_log(12, THREADED);
+    let (disk, mut log) = new_log(12, threaded_config());
     let ended = Arc::new(AtomicBool::new(false));
     let newest = Arc::new(AtomicU64::new(0));
     let readers: Vec<_> = (0..3)

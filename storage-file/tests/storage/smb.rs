@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 
-use quorate_storage_file::FileLogOptions;
+use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::{File, Folder, Lock, Volume};
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::harness::{FOLDER, INLINE, entry, open_in, put, read_all, write};
+use crate::harness::{FOLDER, entry, inline_config, open_in, put, read_all, write};
 
 /// A directory that behaves like an SMB share mounted on Linux. A rename over an open file fails and deletes that file. The name is
 /// usable again once the file is closed.
@@ -106,11 +106,13 @@ impl Folder for Share {
 }
 
 /// Returns a configuration whose segments have space for several starts, so that a start would replace the last segment.
-const OPTIONS: FileLogOptions = FileLogOptions { segment_bytes: 64 << 10, ..INLINE };
+fn log_config() -> FileLogConfig {
+    inline_config().segment_bytes(64 << 10)
+}
 
 /// Opens the log and appends an entry. Returns the number of entries before the append.
 fn use_log(share: &Arc<Share>) -> Result<usize, String> {
-    let (mut log, _) = open_in(share.clone(), OPTIONS).map_err(|error| error.to_string())?;
+    let (mut log, _) = open_in(share.clone(), log_config()).map_err(|error| error.to_string())?;
     let held = read_all(&log).map_err(|error| error.to_string())?.len();
     write(&mut log, 1, put([entry(held as u64 + 1, 1, 50)]));
     Ok(held)

@@ -58,7 +58,7 @@ pub(crate) fn read(reader: &dyn SnapshotReader) -> Result<Vec<u8>, StorageError>
 
 #[test]
 fn a_snapshot_comes_back_and_an_older_reader_stays_whole() {
-    for options in [INLINE, THREADED] {
+    for options in [inline_config(), threaded_config()] {
         let (disk, log) = new_log(1, options);
         assert!(latest(&log).unwrap().is_none());
         for len in [0, 1, 100, 262_144, 600_000] {
@@ -89,14 +89,14 @@ fn whatever_operation_the_power_fails_at_the_snapshot_before_or_the_new_one_is_t
     let (old, new) = (content(1, 1000), content(2, 300_000));
     for seed in 0..8 {
         for power_off_at in 1.. {
-            let (disk, log) = new_log(seed << 32 | power_off_at, INLINE);
+            let (disk, log) = new_log(seed << 32 | power_off_at, inline_config());
             write(&log, 1, &old).unwrap();
             let at = power_fails_in(&disk, power_off_at);
             let finished = write(&log, 2, &new).is_ok();
             let done = disk.counts().operations < at;
             disk.crash();
             drop(log);
-            let (log, _) = open(&disk, INLINE).unwrap();
+            let (log, _) = open(&disk, inline_config()).unwrap();
             let reader = latest(&log).unwrap().unwrap();
             let found = read(&*reader).unwrap();
             match reader.mark().index.0 {
@@ -113,7 +113,7 @@ fn whatever_operation_the_power_fails_at_the_snapshot_before_or_the_new_one_is_t
 
 #[test]
 fn damage_to_a_snapshot_is_an_error_never_wrong_bytes() {
-    let (disk, log) = new_log(3, INLINE);
+    let (disk, log) = new_log(3, inline_config());
     let bytes = content(7, 400);
     write(&log, 7, &bytes).unwrap();
     let path = format!("{FOLDER}/snapshots/0000000000000007.snap");
@@ -141,7 +141,7 @@ fn damage_to_a_snapshot_is_an_error_never_wrong_bytes() {
 
 #[test]
 fn a_failed_write_loses_only_the_snapshot() {
-    let (disk, log) = new_log(4, INLINE);
+    let (disk, log) = new_log(4, inline_config());
     write(&log, 1, b"first").unwrap();
     for after in 1..=7 {
         let at = disk.counts().operations + after;

@@ -11,7 +11,7 @@ use crate::harness::*;
 
 #[test]
 fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
-    for options in [INLINE, THREADED] {
+    for options in [inline_config(), threaded_config()] {
         for seed in 0..20 {
             let (disk, batches) = (SimulatedDisk::new(seed), batches(seed, 60));
             let (mut log, _) = open(&disk, options).unwrap();
@@ -35,7 +35,7 @@ fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
 
 #[test]
 fn it_costs_one_write_and_one_sync() {
-    let (disk, mut log) = new_log(1, INLINE);
+    let (disk, mut log) = new_log(1, inline_config());
     let before = disk.counts();
     log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
     let after = disk.counts();
@@ -44,19 +44,19 @@ fn it_costs_one_write_and_one_sync() {
 
 #[test]
 fn a_hint_that_is_waited_for_is_synced() {
-    for options in [INLINE, THREADED] {
+    for options in [inline_config(), threaded_config()] {
         let (disk, mut log) = new_log(2, options);
         let hint = Op::Watermark(Index(7));
         log.submit_and_wait(WriteSeq(1), [hint].into_iter().collect()).unwrap();
         disk.crash();
         drop(log);
-        assert_eq!(open(&disk, INLINE).unwrap().1.outline.watermark, Index(7));
+        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.watermark, Index(7));
     }
 }
 
 #[test]
 fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
-    for options in [INLINE, THREADED] {
+    for options in [inline_config(), threaded_config()] {
         let (_, plan, mut log) = new_faulty_log(3, options);
         log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
         // Fail many syncs, because a background thread may sync the next segment first.
@@ -76,7 +76,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
 
 #[test]
 fn on_a_full_disk_it_waits_until_there_is_room() {
-    let (_, plan, mut log) = new_faulty_log(4, THREADED);
+    let (_, plan, mut log) = new_faulty_log(4, threaded_config());
     plan.set_room(Some(0));
     let clears = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(300));
@@ -91,7 +91,7 @@ fn on_a_full_disk_it_waits_until_there_is_room() {
 
 #[test]
 fn the_logs_thread_marks_the_end_although_it_slept_while_others_wrote() {
-    let (disk, mut log) = new_log(5, THREADED);
+    let (disk, mut log) = new_log(5, threaded_config());
     let path = segment(2);
     for seq in 1..=2 {
         log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 40)])).unwrap();

@@ -6,13 +6,13 @@ use consensus_api::{Identity, LogStorage, Recovered, StorageError, StoreId};
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::faulty::FaultPlan;
 use quorate_storage_file::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogConfig, FileLogOptions, RecoveryMode};
+use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
 
 use crate::harness::*;
 use crate::snapshots;
 
-fn confirming(confirmed: RecoveryMode) -> FileLogOptions {
-    FileLogOptions { confirmed, ..INLINE }
+fn confirming(confirmed: RecoveryMode) -> FileLogConfig {
+    inline_config().confirmed(confirmed)
 }
 
 /// Returns a log of several segments with damage in a middle segment, and the log's store ID.
@@ -23,7 +23,7 @@ fn damaged(seed: u64) -> (SimulatedDisk, StoreId) {
 /// Returns a damaged log like [`damaged`], and calls `before` on the open log before damaging it.
 fn damaged_beside(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(seed);
-    let (mut log, recovered) = open(&disk, INLINE).unwrap();
+    let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 1..=40, 500);
     before(&log);
     drop(log);
@@ -40,7 +40,7 @@ fn aside(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
 #[test]
 fn a_damaged_log_is_set_aside_and_begun_anew_only_in_quarantine() {
     let (disk, store) = damaged(1);
-    let refusal = open(&disk, INLINE).unwrap_err().to_string();
+    let refusal = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(
         refusal.contains(&store.to_string()) && refusal.contains("RecoveryMode::Quarantine"),
         "{refusal}"
@@ -71,7 +71,10 @@ fn a_new_log_is_no_substitute_whatever_was_confirmed() {
 
 #[test]
 fn whatever_operation_the_power_fails_at_a_log_is_set_aside_whole() {
-    (1..60).for_each(|power_off_at| is_set_aside_whole(power_off_at, damaged(power_off_at)));
+    for power_off_at in 1..60 {
+        let (disk, store) = damaged(power_off_at);
+        is_set_aside_whole(power_off_at, disk, store);
+    }
 }
 
 /// The power fails while the replacement log is being created. That log is set aside too, and its segment 1 has the same name as a file
@@ -85,17 +88,17 @@ fn nor_is_anything_that_was_set_aside_written_over() {
         first.write_at(b"from the disk of node 2", 0).unwrap();
         first.sync().unwrap();
         folder.sync().unwrap();
-        is_set_aside_whole(power_off_at, (disk, store));
+        is_set_aside_whole(power_off_at, disk, store);
     }
 }
 
 /// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
-fn is_set_aside_whole(power_off_at: u64, (disk, store): (SimulatedDisk, StoreId)) {
+fn is_set_aside_whole(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
     let whole: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
     power_fails_in(&disk, power_off_at);
     drop(open(&disk, confirming(RecoveryMode::Quarantine)));
     disk.crash();
-    let recovered = match open(&disk, INLINE) {
+    let recovered = match open(&disk, inline_config()) {
         Ok((_, recovered)) => recovered,
         Err(StorageError::Corrupt { .. }) => open(&disk, confirming(RecoveryMode::Quarantine)).unwrap().1,
         Err(error) => panic!("{power_off_at}: {error}"),
@@ -115,7 +118,7 @@ fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
             // Damage both copies of the segment header.
             bytes[place % 2048 + 2048] ^= u8::from(place < 4096);
         });
-        assert!(matches!(open(&disk, INLINE), Err(StorageError::Corrupt { .. })));
+        assert!(matches!(open(&disk, inline_config()), Err(StorageError::Corrupt { .. })));
         let (log, recovered) = open(&disk, confirming(RecoveryMode::UnsafeTruncate(store))).unwrap();
         assert_eq!(recovered.store, store);
         assert!(recovered.notes.iter().any(|note| note.starts_with("UNSAFE")), "{:?}", recovered.notes);
@@ -124,7 +127,7 @@ fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
         assert_eq!(read_all(&log).unwrap().len() as u64, last);
         assert!(!aside(&disk).is_empty());
         drop(log);
-        assert_eq!(open(&disk, INLINE).unwrap().1.outline.last().0, last);
+        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last().0, last);
     }
 }
 
@@ -178,7 +181,7 @@ fn a_restored_backup_is_distinguished_from_the_log() {
         for is_open in [false, true] {
             let what = format!("written over {is_written_over}, copied while open {is_open}");
             let _ = std::fs::remove_dir_all(&backup);
-            let options = FileLogOptions { segment_bytes: 1 << 20, ..THREADED };
+            let options = threaded_config().segment_bytes(1 << 20);
             let (mut open, recovered) = open_at(&log, options).unwrap();
             let last = recovered.outline.last().0;
             if is_open {
@@ -209,14 +212,14 @@ fn a_restored_backup_is_distinguished_from_the_log() {
 /// Checks that the storage rejects `SimulatedDisk::copied`, which simulations use as an older copy.
 #[test]
 fn an_older_copy_that_is_brought_back_is_refused() {
-    let (disk, mut log) = new_log(7, INLINE);
+    let (disk, mut log) = new_log(7, inline_config());
     write_entries(&mut log, 1..=1, 50);
     let older = disk.copied(8);
     write_entries(&mut log, 2..=2, 50);
     drop(log);
-    let (_, of_image) = open(&disk.fork(9), INLINE).unwrap();
+    let (_, of_image) = open(&disk.fork(9), inline_config()).unwrap();
     assert_eq!(of_image.outline.last().0, 2, "an image of the disk is the disk");
-    let refused = open(&older, INLINE).unwrap_err();
+    let refused = open(&older, inline_config()).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
 }
 
@@ -246,7 +249,7 @@ fn a_restored_file_system_snapshot_is_refused_where_it_is_detected() {
 /// FAT renumbers files, and the error must give that as the reason.
 #[test]
 fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
-    let (disk, _) = new_log(19, INLINE);
+    let (disk, _) = new_log(19, inline_config());
     let (plan, mut volume) = (FaultPlan::default(), Volume::default());
     volume.renumbers = true;
     plan.set_volume(volume);
@@ -255,7 +258,7 @@ fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
         let mut log = FileLog::open_in_with_config(folder.clone(), config)?;
         log.attach(&identity())
     };
-    let config = FileLogConfig::from(INLINE);
+    let config = inline_config();
     let refused = attach(config).unwrap_err().to_string();
     let is_told =
         ["other numbers at any time", "`FileLogConfig::files_renumbered`"].map(|it| refused.contains(it));
@@ -266,8 +269,9 @@ fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
 /// Preallocating such a segment would fill the disk with zeros.
 #[test]
 fn a_segment_of_absurd_length_is_refused_by_name() {
-    let options = FileLogOptions { segment_bytes: u64::MAX, ..INLINE };
-    let refused = FileLog::open_in(SimulatedDisk::new(1).folder(FOLDER), options).unwrap_err().to_string();
+    let options = inline_config().segment_bytes(u64::MAX);
+    let refused =
+        FileLog::open_in_with_config(SimulatedDisk::new(1).folder(FOLDER), options).unwrap_err().to_string();
     assert!(refused.contains("segment_bytes") && refused.contains("64 GiB"), "{refused}");
 }
 
@@ -293,11 +297,11 @@ fn a_log_that_was_removed_is_missed_by_its_snapshots() {
 #[test]
 fn no_confirmation_opens_the_log_of_another_node() {
     let disk = SimulatedDisk::new(5);
-    let store = open(&disk, INLINE).unwrap().1.store;
+    let store = open(&disk, inline_config()).unwrap().1.store;
     for confirmed in
         [RecoveryMode::AcceptMoved, RecoveryMode::Quarantine, RecoveryMode::UnsafeTruncate(store)]
     {
-        let mut log = FileLog::open_in(disk.folder(FOLDER), confirming(confirmed)).unwrap();
+        let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), confirming(confirmed)).unwrap();
         let another = Identity { node: consensus_api::NodeId(9), ..identity() };
         assert!(matches!(log.attach(&another), Err(StorageError::Foreign { field: "node", .. })));
     }

@@ -1,10 +1,10 @@
 //! `quorate-log`: examines the log of a stopped node.
 //!
 //! ```text
-//! quorate-log verify FOLDER            whether a node would start from it, and what it would report
-//! quorate-log verify --copy FOLDER     the same for a copy, from which no node would start
-//! quorate-log inspect FOLDER           its segments; --batches and --records for more, --json for programs
-//! quorate-log export FOLDER            the live entries, one JSON object a line
+//! quorate-log verify DIR           checks whether a node would start from the log, and what it would report
+//! quorate-log verify --copy DIR    checks a copy of a log, from which no node would start
+//! quorate-log inspect DIR          lists the segments; --batches and --records add detail, --json prints JSON
+//! quorate-log export DIR           prints the live entries, one JSON object per line
 //! ```
 //!
 //! In the data directory of a host, `verify` checks all groups. `inspect` and `export` show the group named by `--group`.

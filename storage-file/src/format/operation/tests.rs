@@ -6,8 +6,7 @@ use consensus_api::{
     Entry, EntryKind, Generation, Incarnation, Index, LogTime, Membership, NodeId, Op, ProposalId,
 };
 
-use crate::extents::EXTENT_BYTES_MAX;
-use crate::operation::{self, Placed, Seed};
+use crate::format::operation::{self, EXTENT_BYTES_MAX, Placed, Seed};
 
 const SEED: Seed = Seed(7);
 

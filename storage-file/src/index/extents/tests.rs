@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consensus_api::Index;
 
 use super::{Extents, Span};
-use crate::segment::{Segment, SegmentHeader};
+use crate::format::segment::{Segment, SegmentHeader};
 use crate::simulated::SimulatedDisk;
 
 /// Returns an empty in-memory segment with the number `seq`.

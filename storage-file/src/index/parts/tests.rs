@@ -10,11 +10,11 @@ use consensus_api::{
 };
 
 use super::push;
-use crate::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES};
-use crate::extents::tests::segment;
-use crate::extents::{Extents, Span};
+use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES};
+use crate::format::segment::Segment;
+use crate::index::extents::tests::segment;
+use crate::index::extents::{Extents, Span};
 use crate::reader;
-use crate::segment::Segment;
 use crate::simulated::SimulatedDisk;
 
 /// Returns a random command or membership entry.

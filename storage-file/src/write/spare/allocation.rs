@@ -7,8 +7,8 @@ use consensus_api::StorageError;
 use consensus_api::mutation::mutated;
 
 use crate::disk::{File, Folder};
-use crate::recycled::Recycled;
-use crate::segment::{self, UNFINISHED};
+use crate::format::segment::{self, UNFINISHED};
+use crate::write::recycled::Recycled;
 
 /// Granularity of zero-filling in bytes. Each chunk is synced before the next, so a sync of the log waits for at most one chunk.
 pub(super) const PIECE_BYTES: u64 = 256 << 10;

@@ -15,8 +15,9 @@ use consensus_api::StorageError;
 
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::io_thread::IoThread;
-use crate::recycled::Recycled;
-use crate::shared::{Shared, lock};
+use crate::mutex::lock;
+use crate::shared::Shared;
+use crate::write::recycled::Recycled;
 pub(crate) use allocation::{Allocation, adopt, prepare};
 
 /// The writer's handle for requesting and taking the next segment file.

@@ -7,8 +7,8 @@ use consensus_api::{
 };
 
 use super::{Encoded, WriteGroup};
-use crate::batch::{self, BatchHeader, BatchPosition, Section};
-use crate::operation::Seed;
+use crate::format::batch::{self, BatchHeader, BatchPosition, Section};
+use crate::format::operation::Seed;
 
 fn position(seed: Seed, offset: u64) -> BatchPosition {
     let header =

@@ -7,7 +7,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Index, Op, StorageError};
 
 use super::Writer;
-use crate::operation::LogId;
+use crate::format::operation::LogId;
 use crate::reader::read_extent;
 
 /// Maximum size in bytes of a small log, whose entries are copied forward.

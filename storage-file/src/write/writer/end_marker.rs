@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus_api::StorageError;
 
 use super::{MARK_BYTES, Writer};
-use crate::batch::PAGE_BYTES;
+use crate::format::batch::PAGE_BYTES;
 
 const SECTOR_BYTES: u64 = 512;
 

@@ -1,9 +1,9 @@
 //! [`Writer`]: the only code that appends to segments. Each write group takes one write and one sync.
 
 mod cleaning;
-mod marks;
+mod end_marker;
+mod rotation;
 mod start;
-mod turnover;
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,21 +15,21 @@ use std::time::{Duration, Instant};
 use consensus_api::mutation::mutated;
 use consensus_api::{Op, StorageError, StoreId, WriteSeq};
 
-use crate::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES, Section};
 use crate::disk::{File, Folder, is_full};
+use crate::format::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES, Section};
+use crate::format::operation::LogOp;
+use crate::format::segment::Segment;
+use crate::index::parts::Part;
 use crate::io_thread::IoThread;
-use crate::operation::LogOp;
-use crate::parts::Part;
-use crate::recycled::Recycled;
-use crate::segment::Segment;
 use crate::shared::Shared;
-use crate::spare::Spare;
-use crate::write_group::{Encoded, WriteGroup};
+use crate::write::recycled::Recycled;
+use crate::write::spare::Spare;
+use crate::write::write_group::{Encoded, WriteGroup};
 use cleaning::Cleaning;
-pub(crate) use marks::Mark;
+pub(crate) use end_marker::Mark;
+use rotation::Seal;
+pub(crate) use rotation::create_first;
 pub(crate) use start::{Found, Resources};
-use turnover::Seal;
-pub(crate) use turnover::create_first;
 
 /// Bytes reserved at the end of a segment for one empty batch, which records an extension of the segment.
 const MARK_BYTES: u64 = batch::HEADER_BYTES as u64;

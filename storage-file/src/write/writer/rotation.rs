@@ -8,14 +8,14 @@ use std::time::Instant;
 use consensus_api::{StorageError, StoreId};
 
 use super::Writer;
-use crate::batch::{self, BatchHeader, HEADER_BYTES};
-use crate::copy_guard;
 use crate::disk::{File, Folder};
+use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
+use crate::format::copy_guard;
+use crate::format::segment::{self, Segment, SegmentHeader};
+use crate::mutex::lock;
 use crate::recovery;
-use crate::recycled::KEPT_MAX;
-use crate::segment::{self, Segment, SegmentHeader};
-use crate::shared::lock;
-use crate::spare;
+use crate::write::recycled::KEPT_MAX;
+use crate::write::spare;
 
 /// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's length. Nothing is written yet: the
 /// caller must write the returned header page first.

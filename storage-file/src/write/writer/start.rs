@@ -12,20 +12,21 @@ use consensus_api::mutation::mutated;
 use consensus_api::{StorageError, StoreId, WriteSeq};
 
 use super::cleaning::Cleaning;
-use super::turnover::{Seal, begin};
+use super::rotation::{Seal, begin};
 use super::{Mark, PACED_BYTES_MIN, Writer};
-use crate::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
-use crate::contents::Contents;
 use crate::disk::{File, Folder};
+use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
+use crate::format::operation::Seed;
+use crate::format::segment::{self, Segment, SegmentHeader};
+use crate::index::logs::Logs;
 use crate::io_thread::IoThread;
-use crate::logs::Logs;
-use crate::operation::Seed;
+use crate::mutex::lock;
 use crate::recovery::LastSegment;
-use crate::recycled::Recycled;
-use crate::segment::{self, Segment, SegmentHeader};
-use crate::shared::{Shared, lock};
-use crate::spare::{self, Allocation, Spare};
-use crate::write_group::WriteGroup;
+use crate::recovery::contents::Contents;
+use crate::shared::Shared;
+use crate::write::recycled::Recycled;
+use crate::write::spare::{self, Allocation, Spare};
+use crate::write::write_group::WriteGroup;
 
 /// Size in bytes of the first segment after a start. The segment is small so that startup need not wait for a full preallocation.
 const FIRST_BYTES: u64 = 1 << 20;
@@ -318,7 +319,7 @@ fn copy_operations(old: &[u8], seed: Seed, position: &BatchPosition, out: &mut V
         let (header, _) = BatchHeader::decode(&old[at..], seed, at as u64)?;
         at += HEADER_BYTES;
         let operations = old.get(at..at + header.body_bytes as usize)?;
-        body.copy(&header, operations, (seed, position.seed), out)?;
+        body.copy(&header, operations, seed, position.seed, out)?;
         at += operations.len();
     }
     Some(body.seal(&mut out[start..], position))

@@ -31,7 +31,7 @@ fn a_folder_with_only_group_0_stays_one_of_a_single_node() {
     }
     assert_eq!(versions(&disk), [5].into());
     assert_holds(&disk, &batches, batches.len(), "as a single node");
-    assert!(crate::snapshots::latest(&open(&disk, INLINE).unwrap().0).unwrap().is_some());
+    assert!(crate::snapshots::latest(&open(&disk, inline_config()).unwrap().0).unwrap().is_some());
 }
 
 #[test]
@@ -40,10 +40,10 @@ fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
     let is_refused = || {
         let before = contents(&disk);
         for confirmed in [RecoveryMode::Strict, RecoveryMode::Quarantine] {
-            let refusal =
-                open(&disk, quorate_storage_file::FileLogOptions { confirmed, ..INLINE }).unwrap_err();
+            let refusal = open(&disk, inline_config().confirmed(confirmed)).unwrap_err();
             assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
-            let words = "belongs to a host with several groups, not a single node; open it with FileLogs";
+            let words =
+                "belongs to a host with several groups, not a single node; open it with SharedFileLog";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }
         assert!(contents(&disk) == before);

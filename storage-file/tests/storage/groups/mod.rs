@@ -2,8 +2,8 @@
 
 mod cleaning;
 mod conformance;
-mod folders;
+mod directories;
 mod histories;
 pub(crate) mod host;
-mod lives;
+mod lifecycle;
 mod sharing;

@@ -1,0 +1,7 @@
+//! Encoding of the files in a data directory, as specified in `docs/log-format.md`. Snapshot files are encoded in `snapshots::file`.
+
+pub(crate) mod batch;
+pub(crate) mod copy_guard;
+pub(crate) mod identity;
+pub(crate) mod operation;
+pub(crate) mod segment;
