@@ -35,7 +35,7 @@ options! {
 
 impl FileLogConfig {
     /// Returns whether a directory that looks like a copy is accepted.
-    pub(crate) fn takes_copies(&self) -> bool {
+    pub(crate) fn accepts_copies(&self) -> bool {
         self.files_renumbered || self.confirmed == RecoveryMode::AcceptMoved
     }
 }

@@ -69,7 +69,7 @@ type Listener = dyn Fn(Operation, &str) + Send + Sync;
 struct Plan {
     counts: BTreeMap<Operation, u64>,
     failures: BTreeMap<(Operation, u64), Failure>,
-    room_bytes: Option<u64>,
+    free_bytes: Option<u64>,
     /// Number of writes to reject before the space limit is lifted.
     refusals_left: Option<u64>,
     volume: Option<Volume>,
@@ -91,13 +91,13 @@ impl FaultPlan {
     /// Limits the free space to `bytes`, or removes the limit with `None`. Removing or truncating a file frees its space.
     pub fn set_room(&self, bytes: Option<u64>) {
         let mut plan = lock(&self.plan);
-        (plan.room_bytes, plan.refusals_left) = (bytes, None);
+        (plan.free_bytes, plan.refusals_left) = (bytes, None);
     }
 
     /// Limits the free space to `bytes` until `refusals` writes have been rejected.
     pub fn set_room_for_a_while(&self, bytes: u64, refusals: u64) {
         let mut plan = lock(&self.plan);
-        (plan.room_bytes, plan.refusals_left) = (Some(bytes), Some(refusals));
+        (plan.free_bytes, plan.refusals_left) = (Some(bytes), Some(refusals));
     }
 
     /// Cancels all pending faults and the space limit.
@@ -127,7 +127,7 @@ impl FaultPlan {
         lock(&self.plan).volume = Some(volume);
     }
 
-    fn tell(&self, operation: Operation, name: &str) {
+    fn notify(&self, operation: Operation, name: &str) {
         if let Some(listener) = self.listener.get() {
             listener(operation, name);
         }
@@ -146,28 +146,28 @@ impl FaultPlan {
         self.begin(operation).map_or(Ok(()), Failure::check)
     }
 
-    fn limits_room(&self) -> bool {
-        lock(&self.plan).room_bytes.is_some()
+    fn limits_space(&self) -> bool {
+        lock(&self.plan).free_bytes.is_some()
     }
 
     /// Consumes up to `bytes` of the free space. Returns the number of bytes granted.
-    fn take_room(&self, bytes: u64) -> u64 {
+    fn take_space(&self, bytes: u64) -> u64 {
         let mut plan = lock(&self.plan);
-        let Some(room) = &mut plan.room_bytes else { return bytes };
-        let taken = bytes.min(*room);
-        *room -= taken;
+        let Some(free) = &mut plan.free_bytes else { return bytes };
+        let taken = bytes.min(*free);
+        *free -= taken;
         if let Some(left) = plan.refusals_left.as_mut().filter(|_| taken < bytes) {
             *left = left.saturating_sub(1);
             if *left == 0 {
-                (plan.room_bytes, plan.refusals_left) = (None, None);
+                (plan.free_bytes, plan.refusals_left) = (None, None);
             }
         }
         taken
     }
 
-    fn give_room(&self, bytes: u64) {
-        if let Some(room) = &mut lock(&self.plan).room_bytes {
-            *room += bytes;
+    fn release_space(&self, bytes: u64) {
+        if let Some(free) = &mut lock(&self.plan).free_bytes {
+            *free += bytes;
         }
     }
 }
@@ -209,11 +209,11 @@ impl Folder for FaultyFolder {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.plan.tell(Operation::Name, name);
+        self.plan.notify(Operation::Name, name);
         self.plan.check(Operation::Name)?;
         let freed = self.inner.open(name)?.size()?;
         self.inner.remove(name)?;
-        self.plan.give_room(freed);
+        self.plan.release_space(freed);
         Ok(())
     }
 
@@ -269,7 +269,7 @@ impl File for FaultyFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        self.plan.tell(Operation::Read, &self.name);
+        self.plan.notify(Operation::Read, &self.name);
         let failure = self.plan.begin(Operation::Read);
         failure.map_or(Ok(()), Failure::check)?;
         self.inner.read_at(into, offset)?;
@@ -283,20 +283,20 @@ impl File for FaultyFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.plan.tell(Operation::Write, &self.name);
+        self.plan.notify(Operation::Write, &self.name);
         let failure = self.plan.begin(Operation::Write);
         if matches!(failure, Some(Failure::ShortWrite(_))) {
             self.inner.write_at(&bytes[..bytes.len() / 2], offset)?;
         }
         failure.map_or(Ok(()), Failure::check)?;
-        if !self.plan.limits_room() {
+        if !self.plan.limits_space() {
             // Do not query the file's size. Linux keeps finer timestamps for a file that was queried since its last change, and a sync
             // must then write the timestamps too. Each sync would be a third slower, and the benchmarks count syncs through this layer.
             return self.inner.write_at(bytes, offset);
         }
         let end = offset + bytes.len() as u64;
         let grows = end.saturating_sub(self.inner.size()?.max(offset));
-        let missing = grows - self.plan.take_room(grows);
+        let missing = grows - self.plan.take_space(grows);
         if missing == 0 {
             return self.inner.write_at(bytes, offset);
         }
@@ -306,12 +306,12 @@ impl File for FaultyFile {
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {
         self.plan.check(Operation::Write)?;
-        self.plan.give_room(self.inner.size()?.saturating_sub(bytes));
+        self.plan.release_space(self.inner.size()?.saturating_sub(bytes));
         self.inner.set_size(bytes)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.plan.tell(Operation::Sync, &self.name);
+        self.plan.notify(Operation::Sync, &self.name);
         self.plan.check(Operation::Sync)?;
         self.inner.sync()
     }

@@ -12,16 +12,16 @@ use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
-use crate::format::operation::{LogId, LogOp, Placed};
+use crate::format::operation::{DecodedOp, LogId, LogOp};
 use crate::format::segment::{self, Segment};
 use crate::groups;
 use crate::index::logs::Logs;
 use crate::log::LOCK;
 use crate::reader;
-use crate::recovery::read_buffer::Window;
-use crate::recovery::scan::{Scan, Stop};
+use crate::recovery::read_buffer::ReadBuffer;
+use crate::recovery::scan::{Scan, ScanError};
 use crate::recovery::{self, RecoveredLog};
-use crate::snapshots::{self, SnapshotFolder};
+use crate::snapshots::{self, SnapshotDirectory};
 use crate::startup::validation;
 
 /// A log that is open for read-only inspection.
@@ -93,13 +93,13 @@ pub struct Verdict {
 impl Verdict {
     /// Returns each group that has a log, with the log's store ID and summary. Group 0 comes first.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, StoreId, &LogSummary)> {
-        self.logs.iter().map(|(id, log)| (id.group, id.store(self.store), &log.outline))
+        self.logs.iter().map(|(id, log)| (id.group, id.store(self.store), &log.summary))
     }
 }
 
 /// Returns the number of live entries in a log.
-pub(crate) fn entries_in(outline: &LogSummary) -> u64 {
-    outline.runs().iter().map(|run| run.last.since(run.first.prev())).sum()
+pub(crate) fn entries_in(summary: &LogSummary) -> u64 {
+    summary.runs().iter().map(|run| run.last.since(run.first.prev())).sum()
 }
 
 impl Inspection {
@@ -110,7 +110,7 @@ impl Inspection {
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let mut names = fs::read_dir(path).map_err(StorageError::io("cannot open", path))?.flatten();
-        if !names.any(|name| name.file_name().to_str().is_some_and(is_of_a_log)) {
+        if !names.any(|name| name.file_name().to_str().is_some_and(is_log_file)) {
             return Err(NO_LOG);
         }
         let folder = ReadOnlyFolder::new(path.to_owned());
@@ -168,7 +168,7 @@ impl Inspection {
             };
             each(Part::Segment(SegmentSummary {
                 number: segment.header.seq,
-                file_bytes: Window::new(&segment, &*self.folder)?.file_bytes(),
+                file_bytes: ReadBuffer::new(&segment, &*self.folder)?.file_bytes(),
                 first_batch: segment.header.first_batch,
                 prev_end: segment.header.prev_end,
                 oldest_needed: segment.header.oldest_needed,
@@ -197,25 +197,25 @@ impl Inspection {
     /// The error that a starting node would report.
     pub fn verify(&self, mut progress: impl FnMut(u64)) -> Result<Verdict, StartError> {
         let folder = &*self.folder;
-        let found = look(folder, &mut progress);
+        let found = recover_read_only(folder, &mut progress);
         let Found { owner, copied, recovery } =
-            found.or_else(|refusal| Err(segment::with_store_id(refusal, validation::store_of(folder)?)))?;
+            found.or_else(|error| Err(segment::with_store_id(error, validation::store_of(folder)?)))?;
         for (id, log) in recovery.logs.iter() {
-            let of_group = (id != LogId::FIRST).then(|| groups::folder_name(id, owner.store));
-            let newest = snapshots::verify(&SnapshotFolder::new(self.folder.clone(), of_group))?;
-            let marked = log.outline.snapshot_index();
+            let of_group = (id != LogId::FIRST).then(|| groups::directory_name(id, owner.store));
+            let newest = snapshots::verify(&SnapshotDirectory::new(self.folder.clone(), of_group))?;
+            let marked = log.summary.snapshot_index();
             if newest < marked {
                 return Err(
                     StartError::snapshot_missing(NodeId(owner.node), marked, newest).in_group(id.group)
                 );
             }
         }
-        let entries = recovery.logs.iter().map(|(_, log)| entries_in(&log.outline)).sum();
+        let entries = recovery.logs.iter().map(|(_, log)| entries_in(&log.summary)).sum();
         Ok(Verdict {
             store: owner.store,
             copied,
-            outline: recovery.logs.first.outline.clone(),
-            notes: recovery.notes,
+            outline: recovery.logs.first.summary.clone(),
+            notes: recovery.warnings,
             is_torn: recovery.last.is_torn,
             segments: recovery.segments.len(),
             entries,
@@ -245,7 +245,7 @@ impl Inspection {
         group: GroupId,
         entry: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        reader::read_through(&*self.folder, &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents, entry)
+        reader::read_all_entries(&*self.folder, &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents, entry)
     }
 }
 
@@ -255,8 +255,8 @@ pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
 const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this folder" };
 
 /// Returns whether a file or directory called `name` may be part of a log.
-fn is_of_a_log(name: &str) -> bool {
-    name == identity::FILE || name == snapshots::FOLDER || segment::seq_of(name).is_some()
+fn is_log_file(name: &str) -> bool {
+    name == identity::FILE || name == snapshots::DIRECTORY || segment::seq_of(name).is_some()
 }
 
 /// Result of a read-only recovery.
@@ -267,13 +267,13 @@ struct Found {
 }
 
 /// Runs recovery without changing any file. A copied directory is recorded instead of rejected.
-fn look(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, StorageError> {
-    if !validation::is_there(folder)? {
+fn recover_read_only(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, StorageError> {
+    if !validation::exists(folder)? {
         return Err(NO_LOG);
     }
     let owner = identity::owner(folder)?;
     let copied = match copy_guard::check(folder, owner.store, false) {
-        Err(refusal @ StorageError::Foreign { .. }) => Some(refusal),
+        Err(error @ StorageError::Foreign { .. }) => Some(error),
         checked => checked.map(|()| None)?,
     };
     let recovery = recovery::recover(folder, owner.store, recovery::threads(), None, progress)?;
@@ -292,27 +292,29 @@ fn walk_batches(
     let mut scan = Scan::new(segment, folder)?;
     while end.is_none_or(|end| scan.offset < end) {
         let (number, offset) = (scan.expected, scan.offset);
-        let (mut ops, mut selected, mut names_it) = (Vec::new(), GroupId::ZERO, false);
+        let (mut ops, mut selected, mut mentions_group) = (Vec::new(), GroupId::ZERO, false);
         let read = scan.next(|op, _, _| match op {
-            Placed::Log(LogOp::Select(id)) => {
-                (selected, names_it) = (id.group, names_it || id.group == group);
+            DecodedOp::Log(LogOp::Select(id)) => {
+                (selected, mentions_group) = (id.group, mentions_group || id.group == group);
             }
-            Placed::Log(LogOp::Remove { group: removed, .. }) => {
-                (selected, names_it) = (GroupId::ZERO, names_it || removed == group);
+            DecodedOp::Log(LogOp::Remove { group: removed, .. }) => {
+                (selected, mentions_group) = (GroupId::ZERO, mentions_group || removed == group);
             }
             op if selected == group => ops.extend(op.into_ops()),
             _ => {}
         });
         let damaged = |problem| StorageError::Corrupt { file: segment.path.clone(), offset, problem };
         let ops = ops.into_iter().collect::<Result<Vec<_>, _>>();
-        match read.and_then(|()| ops.map_err(|problem| Stop::Failed(damaged(problem)))) {
-            Ok(ops) if ops.is_empty() && selected != group && !names_it => {}
+        match read.and_then(|()| ops.map_err(|problem| ScanError::Failed(damaged(problem)))) {
+            Ok(ops) if ops.is_empty() && selected != group && !mentions_group => {}
             Ok(ops) => {
                 each(Part::Batch(BatchSummary { number, offset, bytes: scan.offset - offset, ops }))?;
             }
-            Err(Stop::Failed(error)) => return each(Part::Unreadable(error)),
-            Err(Stop::Bad(problem)) if end.is_some() => return each(Part::Unreadable(damaged(problem))),
-            Err(Stop::Bad(_)) => break,
+            Err(ScanError::Failed(error)) => return each(Part::Unreadable(error)),
+            Err(ScanError::InvalidBatch(problem)) if end.is_some() => {
+                return each(Part::Unreadable(damaged(problem)));
+            }
+            Err(ScanError::InvalidBatch(_)) => break,
         }
     }
     Ok(())
@@ -323,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_is_looked_at_is_not_open_for_writing() {
+    fn inspection_opens_files_read_only() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(identity::FILE), b"as it was").unwrap();
         let log = Inspection::open(dir.path()).unwrap();

@@ -47,7 +47,7 @@ impl IoThread {
         self.thread.is_none()
     }
 
-    fn hand_over(&self, job: impl FnOnce() + Send + 'static) {
+    fn submit(&self, job: impl FnOnce() + Send + 'static) {
         match &self.thread {
             None => job(),
             // The send cannot fail: the thread lives as long as any sender.
@@ -61,7 +61,7 @@ impl IoThread {
     /// Queues a job without waiting for it. If the job panics, the log fails.
     pub(crate) fn post(&self, job: impl FnOnce() + Send + 'static) {
         let (folder, shared) = (self.folder.clone(), self.shared.clone());
-        self.hand_over(move || {
+        self.submit(move || {
             let done = guard(&folder, || {
                 job();
                 Ok(())
@@ -75,11 +75,11 @@ impl IoThread {
         &self,
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let (answer, result) = oneshot::channel();
+        let (response, result) = oneshot::channel();
         let folder = self.folder.clone();
-        self.hand_over(move || {
+        self.submit(move || {
             // The caller's future may have been dropped.
-            let _ = answer.send(guard(&folder, job));
+            let _ = response.send(guard(&folder, job));
         });
         result.await.unwrap_or(Err(StorageError::Poisoned))
     }
@@ -87,7 +87,7 @@ impl IoThread {
     /// Blocks until all earlier jobs are done.
     pub(crate) fn drain(&self) {
         let (done, wait) = mpsc::channel();
-        self.hand_over(move || {
+        self.submit(move || {
             let _ = done.send(());
         });
         // An error means that the thread has exited, so no job is left.

@@ -17,7 +17,7 @@ use crate::format::identity;
 use crate::format::operation::LogId;
 use crate::io_thread::{IoThread, guard};
 use crate::reader::FileReader;
-use crate::snapshots::{FileSnapshots, SnapshotFolder};
+use crate::snapshots::{FileSnapshots, SnapshotDirectory};
 use crate::startup;
 use crate::write::queue::Queue;
 use crate::write::recycled::Recycled;
@@ -113,11 +113,11 @@ impl FileLog {
         // Drop the entries before the sync, while they are still in the CPU cache.
         drop(batch);
         loop {
-            writer_thread.write_beside_thread();
+            writer_thread.write_on_caller();
             if self.resources.shared.is_durable(seq)? {
                 return Ok(());
             }
-            WriterThread::wait_for_room();
+            WriterThread::wait_for_space();
         }
     }
 
@@ -125,14 +125,14 @@ impl FileLog {
     pub(crate) fn attach_logs(
         &mut self,
         identity: &Identity,
-        takes_groups: bool,
+        allows_groups: bool,
     ) -> Result<Recovered, StorageError> {
         if self.writer_thread.is_some() {
             return Err(StorageError::Unsupported { what: "a log can be attached only once" });
         }
         let resources = self.resources.clone();
         let (writer, recovered) = guard(self.resources.folder.path(), || {
-            startup::attach(resources, self.config, identity, takes_groups)
+            startup::attach(resources, self.config, identity, allows_groups)
         })?;
         self.writer_thread = Some(if self.config.inline {
             WriterThread::inline(writer, &self.queue, &self.resources.shared)
@@ -145,7 +145,7 @@ impl FileLog {
     /// Returns the snapshot storage of group 0.
     pub(crate) fn file_snapshots(&self) -> FileSnapshots {
         FileSnapshots {
-            home: SnapshotFolder::new(self.resources.folder.clone(), None),
+            directory: SnapshotDirectory::new(self.resources.folder.clone(), None),
             io_thread: self.resources.background.clone(),
             recycled: self.resources.recycled.clone(),
             begun: self.snapshots_begun.clone(),
@@ -158,7 +158,7 @@ impl FileLog {
         if self.resources.shared.is_failed() {
             return Err(StorageError::Poisoned);
         }
-        let Some(refused) = refusal(batch) else { return Ok(writer_thread) };
+        let Some(refused) = rejection_reason(batch) else { return Ok(writer_thread) };
         self.resources.shared.fail(StorageError::Unsupported { what: refused });
         Err(StorageError::Poisoned)
     }
@@ -199,13 +199,13 @@ impl LogStorage for FileLog {
     }
 
     fn room(&self) -> DiskSpace {
-        let room = self.resources.shared.room();
-        if room != DiskSpace::Ample {
+        let space = self.resources.shared.disk_space();
+        if space != DiskSpace::Ample {
             // The writer thread may have gone to sleep before the disk was found full, and no batch wakes it while the node rejects
             // requests.
             self.queue.wake_for_deadline();
         }
-        room
+        space
     }
 
     fn reader(&self) -> FileReader {
@@ -226,7 +226,7 @@ pub(crate) const NOT_ATTACHED: StorageError =
     StorageError::Unsupported { what: "a log must be attached before it is used" };
 
 /// Returns the reason why `batch` must be rejected, if recovery could not read it back.
-pub(crate) fn refusal(batch: &Batch) -> Option<&'static str> {
+pub(crate) fn rejection_reason(batch: &Batch) -> Option<&'static str> {
     let mut bytes = 0;
     for op in batch.ops() {
         let Op::Put(entry) = op else { continue };

@@ -16,7 +16,7 @@ use consensus_api::{Entry, Index, LogReader, StorageError};
 
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::format::batch::{ALIGNMENT, BatchHeader, HEADER_BYTES};
-use crate::format::operation::{self, LogId, Placed, Seed};
+use crate::format::operation::{self, DecodedOp, LogId, Seed};
 use crate::format::segment::{self, REMEDY, Segment};
 use crate::index::extents::{Extent, Extents};
 use crate::io_thread::IoThread;
@@ -24,7 +24,7 @@ use crate::shared::Shared;
 
 /// Number of retries to open an older segment while too many files are open.
 const ATTEMPTS: u32 = 100;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the entries of a [`FileLog`](crate::FileLog) or a [`GroupLog`](crate::GroupLog).
 #[derive(Clone)]
@@ -68,7 +68,7 @@ fn read(folder: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec
 }
 
 /// Calls `each` for every entry in `extents`, in ascending order.
-pub(crate) fn read_through(
+pub(crate) fn read_all_entries(
     folder: &dyn Folder,
     extents: &Extents,
     mut each: impl FnMut(Entry) -> Result<(), StorageError>,
@@ -81,7 +81,7 @@ pub(crate) fn read_through(
 fn open(folder: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> {
     for _ in 0..ATTEMPTS {
         match segment.file(folder) {
-            Err(error) if is_out_of_files(&error) => thread::sleep(BETWEEN_ATTEMPTS),
+            Err(error) if is_out_of_files(&error) => thread::sleep(RETRY_INTERVAL),
             opened => return opened,
         }
     }
@@ -109,7 +109,7 @@ pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<En
             Err(problem) => return Err(damaged(extent, offset, expected, &problem)),
         };
         passed += taken;
-        let Placed::Put(found) = op else { continue };
+        let DecodedOp::Put(found) = op else { continue };
         for entry in found.each(|body| bytes.slice_ref(body)) {
             let entry = entry.map_err(|problem| damaged(extent, offset, expected, &problem.to_string()))?;
             if entry.index > expected {
@@ -141,6 +141,6 @@ fn between_operations(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
 
 fn damaged(extent: &Extent, offset: u64, index: Index, problem: &str) -> StorageError {
     let problem = format!("entry {index} (of {} to {}): {problem}; {REMEDY}", extent.first, extent.last);
-    let refusal = StorageError::Corrupt { file: extent.segment.path.clone(), offset, problem };
-    segment::with_store_id(refusal, Some(extent.segment.header.store))
+    let error = StorageError::Corrupt { file: extent.segment.path.clone(), offset, problem };
+    segment::with_store_id(error, Some(extent.segment.header.store))
 }

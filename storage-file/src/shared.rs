@@ -28,15 +28,15 @@ struct Progress {
     /// True if there is no disk space for the next segment.
     is_full: bool,
     /// True if the current segment is nearly full.
-    is_ending: bool,
+    is_nearly_full: bool,
     /// Groups that keep old segments from being freed and should take a snapshot. Drained by `take_overdue`.
     overdue: Vec<GroupId>,
     waker: Option<Waker>,
 }
 
 impl Progress {
-    const fn room(&self) -> DiskSpace {
-        match (self.is_full, self.is_ending) {
+    const fn disk_space(&self) -> DiskSpace {
+        match (self.is_full, self.is_nearly_full) {
             (false, _) => DiskSpace::Ample,
             (true, false) => DiskSpace::Scarce,
             (true, true) => DiskSpace::Spent,
@@ -45,13 +45,13 @@ impl Progress {
 
     /// Returns the recorded failure on the first call, and [`StorageError::Poisoned`] on later calls.
     fn take_failure(&mut self) -> Result<(), StorageError> {
-        match std::mem::replace(&mut self.failure, Failure::Told) {
+        match std::mem::replace(&mut self.failure, Failure::Reported) {
             Failure::None => {
                 self.failure = Failure::None;
                 Ok(())
             }
-            Failure::Untold(error) => Err(error),
-            Failure::Told => Err(StorageError::Poisoned),
+            Failure::Unreported(error) => Err(error),
+            Failure::Reported => Err(StorageError::Poisoned),
         }
     }
 }
@@ -61,8 +61,8 @@ impl Progress {
 enum Failure {
     #[default]
     None,
-    Untold(StorageError),
-    Told,
+    Unreported(StorageError),
+    Reported,
 }
 
 impl Shared {
@@ -91,7 +91,7 @@ impl Shared {
     pub(crate) fn fail(&self, error: StorageError) {
         self.change(|progress| {
             if matches!(progress.failure, Failure::None) {
-                progress.failure = Failure::Untold(error);
+                progress.failure = Failure::Unreported(error);
             }
             true
         });
@@ -109,19 +109,19 @@ impl Shared {
     }
 
     pub(crate) fn set_full(&self, is_full: bool) {
-        self.change_room(|progress| progress.is_full = is_full);
+        self.change_disk_space(|progress| progress.is_full = is_full);
     }
 
-    pub(crate) fn set_ending(&self, is_ending: bool) {
-        self.change_room(|progress| progress.is_ending = is_ending);
+    pub(crate) fn set_nearly_full(&self, is_nearly_full: bool) {
+        self.change_disk_space(|progress| progress.is_nearly_full = is_nearly_full);
     }
 
     /// Applies `change`, and wakes the polling task if [`disk_space`](Self::disk_space) changes.
-    fn change_room(&self, change: impl FnOnce(&mut Progress)) {
+    fn change_disk_space(&self, change: impl FnOnce(&mut Progress)) {
         self.change(|progress| {
-            let before = progress.room();
+            let before = progress.disk_space();
             change(progress);
-            progress.room() != before
+            progress.disk_space() != before
         });
     }
 
@@ -135,8 +135,8 @@ impl Shared {
         }
     }
 
-    pub(crate) fn room(&self) -> DiskSpace {
-        lock(&self.progress).room()
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        lock(&self.progress).disk_space()
     }
 
     pub(crate) fn is_failed(&self) -> bool {
@@ -161,8 +161,8 @@ impl Shared {
         let progress = lock(&self.progress);
         match &progress.failure {
             Failure::None => Ok(progress.durable >= Some(seq)),
-            Failure::Untold(error) => Err(error.clone()),
-            Failure::Told => Err(StorageError::Poisoned),
+            Failure::Unreported(error) => Err(error.clone()),
+            Failure::Reported => Err(StorageError::Poisoned),
         }
     }
 

@@ -20,7 +20,7 @@ use harness::{entry, open_at, put};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Serializes the tests, because the allocation counters are global.
-static ALONE: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 /// Returns `count` batches of `entries` entries of 128 bytes, starting at the index `first`.
 fn batches(first: u64, count: u64, entries: u64) -> Vec<Batch> {
@@ -39,8 +39,8 @@ fn write(log: &mut FileLog, seq: &mut u64, batches: Vec<Batch>) -> Stats {
 }
 
 #[test]
-fn appending_allocates_for_batches_never_for_entries() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+fn append_allocates_per_batch_not_per_entry() {
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(folder.path(), FileLogConfig::default()).unwrap();
     let (mut seq, mut first) = (0, 1);
@@ -68,16 +68,16 @@ fn appending_allocates_for_batches_never_for_entries() {
 fn kept_by(path: &Path) -> usize {
     let region = Region::new(ALLOCATOR);
     // Inline mode: the working memory of a background thread would count as retained.
-    let options = FileLogConfig::default().inline(true);
-    let _log = open_at(path, options).unwrap();
+    let config = FileLogConfig::default().inline(true);
+    let _log = open_at(path, config).unwrap();
     let change = region.change();
     change.bytes_allocated.saturating_sub(change.bytes_deallocated)
 }
 
 #[test]
-fn ten_million_small_commands_are_kept_in_32_mib() {
+fn index_of_10_million_small_entries_fits_32_mib() {
     const ENTRIES: u64 = 100_000;
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
     let mut kept = Vec::new();
     for part in 0..3 {

@@ -5,30 +5,30 @@ use std::time::{Duration, Instant};
 /// Stopwatch for one measurement interval that can be paused.
 pub(crate) struct Clock {
     begin: Instant,
-    turn: Duration,
-    without: Duration,
+    interval: Duration,
+    paused: Duration,
 }
 
 impl Clock {
     pub(crate) fn start(seconds: f64) -> Self {
-        let turn = Duration::from_secs_f64(seconds);
-        Self { begin: Instant::now(), turn, without: Duration::ZERO }
+        let interval = Duration::from_secs_f64(seconds);
+        Self { begin: Instant::now(), interval, paused: Duration::ZERO }
     }
 
     /// Returns whether the interval is still running.
     pub(crate) fn runs(&self) -> bool {
-        self.elapsed() < self.turn
+        self.elapsed() < self.interval
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
-        self.begin.elapsed().saturating_sub(self.without)
+        self.begin.elapsed().saturating_sub(self.paused)
     }
 
     /// Runs `work` with the clock paused.
-    pub(crate) fn without<T>(&mut self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn paused<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
         let done = work();
-        self.without += begin.elapsed();
+        self.paused += begin.elapsed();
         done
     }
 }

@@ -79,8 +79,9 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
     for batch in arguments.batches.iter().copied() {
         let mut columns: [Vec<f64>; 4] = Default::default();
         let bytes = writers::batch_bytes(batch, 256);
-        let mut log = writers::One::new(&dir.join(format!("log-{batch}")), batch);
-        let mut raw = raw::Raw::new(&dir.join(format!("raw-{batch}")), bytes, writers::Source::new(batch));
+        let mut log = writers::SingleWriter::new(&dir.join(format!("log-{batch}")), batch);
+        let mut raw =
+            raw::Raw::new(&dir.join(format!("raw-{batch}")), bytes, writers::BatchSource::new(batch));
         for _ in 0..arguments.rounds {
             // Alternate in 10 short intervals, so that latency spikes of the disk affect all variants.
             let time = arguments.seconds / 10.0;

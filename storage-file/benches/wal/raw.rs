@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crate::clock::Clock;
-use crate::writers::Source;
+use crate::writers::BatchSource;
 
 const FILE_BYTES: u64 = 384 << 20;
 
@@ -15,12 +15,12 @@ pub(crate) struct Raw {
     payload: Vec<u8>,
     offset: u64,
     /// Generates a batch before each write, as for the log, so that the disk is idle for the same time.
-    source: Source,
+    source: BatchSource,
 }
 
 impl Raw {
     /// Creates the file for writes of `bytes` bytes each.
-    pub(crate) fn new(path: &Path, bytes: usize, source: Source) -> Self {
+    pub(crate) fn new(path: &Path, bytes: usize, source: BatchSource) -> Self {
         let file = File::options().create_new(true).read(true).write(true).open(path).unwrap();
         let zeros = vec![0; 1 << 20];
         (0..FILE_BYTES >> 20).for_each(|at| file.write_all_at(&zeros, at << 20).unwrap());
@@ -29,7 +29,7 @@ impl Raw {
     }
 
     /// Loads the next 64 MiB into the page cache. Otherwise the kernel would read each page before a partial write to it.
-    fn fetch(&self) {
+    fn load_into_cache(&self) {
         let mut page = vec![0; 1 << 20];
         (self.offset >> 20..FILE_BYTES >> 20)
             .take(64)
@@ -38,10 +38,10 @@ impl Raw {
 
     /// Writes and syncs for `seconds`, and returns the number of syncs per second.
     pub(crate) fn per_second(&mut self, seconds: f64) -> f64 {
-        self.fetch();
+        self.load_into_cache();
         let (mut clock, mut count) = (Clock::start(seconds), 0);
         while clock.runs() {
-            clock.without(|| drop(self.source.batch()));
+            clock.paused(|| drop(self.source.batch()));
             if self.offset + self.payload.len() as u64 > FILE_BYTES {
                 self.offset = 0;
             }

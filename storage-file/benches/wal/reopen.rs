@@ -28,7 +28,8 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
         let (mut reads, mut opens, mut ratios, mut kept) = (Vec::new(), Vec::new(), Vec::new(), 0);
         let mut read_bytes = 0;
         for round in 0..=rounds {
-            let evict = || if is_cold { segments(path).iter().all(|file| forget(file)) } else { true };
+            let evict =
+                || if is_cold { segments(path).iter().all(|file| evict_from_cache(file)) } else { true };
             if !evict() {
                 println!("| from the disk | the cache cannot be emptied here | | | |");
                 break;
@@ -84,7 +85,7 @@ fn segments(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Evicts `file` from the page cache with `dd`. Returns whether that succeeded.
-fn forget(file: &Path) -> bool {
+fn evict_from_cache(file: &Path) -> bool {
     let mut dd = Command::new("dd");
     dd.arg(format!("of={}", file.display())).args(["oflag=nocache", "conv=notrunc,fdatasync", "count=0"]);
     dd.args(["if=/dev/null", "status=none"]).status().is_ok_and(|status| status.success())

@@ -34,8 +34,8 @@ pub(crate) fn entry(index: u64, body: &Bytes) -> Entry {
 /// Returns the encoded size in bytes of a batch of `entries` entries, measured by writing such a batch to a simulated disk.
 pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     let disk = SimulatedDisk::new(1);
-    let options = FileLogConfig::default().inline(true);
-    let (mut log, _) = open_in(disk.folder(Path::new("log")), options).unwrap();
+    let config = FileLogConfig::default().inline(true);
+    let (mut log, _) = open_in(disk.folder(Path::new("log")), config).unwrap();
     let body = body(payload);
     let batch = (1..=entries).map(|index| Op::Put(entry(index, &body))).collect();
     log.submit(WriteSeq(1), batch).unwrap();
@@ -63,17 +63,17 @@ fn warm(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
 }
 
 /// A single writer. The log is compacted continuously, as in a long-running service, so segments are recycled instead of zero-filled.
-pub(crate) struct One {
+pub(crate) struct SingleWriter {
     log: FileLog,
     plan: FaultPlan,
     /// Sequence number of the last submitted batch.
     seq: u64,
-    source: Source,
+    source: BatchSource,
 }
 
 /// Generator of batches. In a service, entries reach the log right after they were proposed or received. Each batch is therefore
 /// generated just before it is written, with the clock paused.
-pub(crate) struct Source {
+pub(crate) struct BatchSource {
     bodies: Vec<Bytes>,
     last: u64,
     entries: u64,
@@ -87,12 +87,12 @@ const COMPACTED: u64 = 90_000;
 /// Number of entries in the largest batch.
 const ENTRIES_MAX: u64 = 256;
 
-impl One {
+impl SingleWriter {
     /// Creates a writer for batches of `entries` entries, and writes until segments are being recycled.
     pub(crate) fn new(path: &Path, entries: u64) -> Self {
         let plan = FaultPlan::default();
         let (log, last) = warm(path, &plan);
-        let source = Source { last, ..Source::new(ENTRIES_MAX) };
+        let source = BatchSource { last, ..BatchSource::new(ENTRIES_MAX) };
         let mut writer = Self { log, plan, seq: last, source };
         while writer.source.compacted < KEPT {
             let batch = writer.source.batch();
@@ -106,26 +106,26 @@ impl One {
     /// Returns the batches per second with `in_flight` batches in flight. With 0 the caller writes and syncs each batch itself. With 1
     /// the caller waits for the writer thread. With 2 the caller submits the next batch as soon as a sync has started. Batches that share
     /// a sync count once.
-    pub(crate) fn per_second(&mut self, seconds: f64, under_way: u64) -> f64 {
+    pub(crate) fn per_second(&mut self, seconds: f64, in_flight: u64) -> f64 {
         let (first, syncs_before) = (self.seq, self.plan.count(Operation::Sync));
         let mut durable = first;
         let mut clock = Clock::start(seconds);
         while clock.runs() {
-            if under_way == 0 {
-                let batch = clock.without(|| self.source.batch());
+            if in_flight == 0 {
+                let batch = clock.paused(|| self.source.batch());
                 self.seq += 1;
                 self.log.submit_and_wait(WriteSeq(self.seq), batch).unwrap();
                 durable = self.seq;
                 continue;
             }
-            while self.seq < durable + under_way {
+            while self.seq < durable + in_flight {
                 let begun = |writer: &Self| writer.plan.count(Operation::Sync) - syncs_before;
                 while self.seq > durable && begun(self) < self.seq - first {
                     std::thread::yield_now();
                 }
                 // While a batch is in flight, generating the next batch overlaps with the sync, so the clock keeps running.
                 let is_idle = self.seq == durable;
-                let batch = if is_idle { clock.without(|| self.source.batch()) } else { self.source.batch() };
+                let batch = if is_idle { clock.paused(|| self.source.batch()) } else { self.source.batch() };
                 self.submit(batch);
             }
             durable = harness::durable(&mut self.log).unwrap().0;
@@ -145,7 +145,7 @@ impl One {
     }
 }
 
-impl Source {
+impl BatchSource {
     /// Creates a generator of batches with `entries` entries.
     pub(crate) fn new(entries: u64) -> Self {
         let bodies = (0..ENTRIES_MAX).map(|_| body(256)).collect();

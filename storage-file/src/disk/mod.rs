@@ -149,7 +149,7 @@ impl RealFolder {
             }
         }
         // Sync even if the directory existed: its creator may have been killed before this sync.
-        match sync_folder(parent.unwrap_or(Path::new("."))) {
+        match sync_directory(parent.unwrap_or(Path::new("."))) {
             // Permission to create a directory does not imply permission to read its parent.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
@@ -173,16 +173,16 @@ impl RealFolder {
 
 /// Syncs a directory if its file system supports that. Read-only file systems, mount points and shares of a virtual machine's host may
 /// not. PostgreSQL and SQLite ignore that error too.
-fn sync_folder(path: &Path) -> io::Result<()> {
+fn sync_directory(path: &Path) -> io::Result<()> {
     let folder = fs::File::open(path)?;
-    match or_plainly(folder.sync_all(), || Ok(rustix::fs::fsync(&folder)?)) {
-        Err(error) if is_unknown(&error) => Ok(()),
+    match or_plain_fsync(folder.sync_all(), || Ok(rustix::fs::fsync(&folder)?)) {
+        Err(error) if is_unsupported(&error) => Ok(()),
         synced => synced,
     }
 }
 
 /// Returns whether `error` means that the file system does not support the operation.
-fn is_unknown(error: &io::Error) -> bool {
+fn is_unsupported(error: &io::Error) -> bool {
     let unknown = [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
     Errno::from_io_error(error).is_some_and(|error| unknown.contains(&error))
 }
@@ -190,9 +190,9 @@ fn is_unknown(error: &io::Error) -> bool {
 /// Returns `synced`, or on macOS the result of `plain` if the full sync is unsupported.
 ///
 /// On macOS, `std` syncs also flush the disk's write cache. Network shares do not support that and get a plain `fsync`, as in SQLite.
-fn or_plainly(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn or_plain_fsync(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     match synced {
-        Err(error) if cfg!(any(target_vendor = "apple", test)) && is_unknown(&error) => plain(),
+        Err(error) if cfg!(any(target_vendor = "apple", test)) && is_unsupported(&error) => plain(),
         synced => synced,
     }
 }
@@ -210,7 +210,7 @@ const RENUMBERING: [u32; 7] = [
 ];
 /// Magic numbers of the file systems whose snapshots get another file system ID.
 #[cfg(target_os = "linux")]
-const TOLD_FROM_SNAPSHOTS: [u32; 2] = [
+const WITH_SNAPSHOT_IDS: [u32; 2] = [
     0x9123_683e, // btrfs
     0x2fc1_2fc1, // ZFS
 ];
@@ -222,7 +222,7 @@ const TOLD_FROM_SNAPSHOTS: [u32; 2] = [
 pub(crate) fn frees_in_place(path: &Path) -> io::Result<bool> {
     const NFS: u32 = 0x6969;
     let kind = rustix::fs::statfs(path)?.f_type as u32;
-    Ok(kind != NFS && !RENUMBERING.contains(&kind) && !TOLD_FROM_SNAPSHOTS.contains(&kind))
+    Ok(kind != NFS && !RENUMBERING.contains(&kind) && !WITH_SNAPSHOT_IDS.contains(&kind))
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -264,7 +264,7 @@ impl Folder for RealFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_folder(&self.path)
+        sync_directory(&self.path)
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
@@ -287,9 +287,10 @@ impl Folder for RealFolder {
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {
         let file = fs::metadata(self.path.join(name))?;
         // The inode number alone is not enough, because it may be reused after a file is removed.
-        let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        let born = born.map_or(0, |born| born.as_nanos() as u64);
-        Ok(Some(u128::from(file.ino()) << 64 | u128::from(born)))
+        let birth_time =
+            file.created().ok().and_then(|birth_time| birth_time.duration_since(UNIX_EPOCH).ok());
+        let birth_time = birth_time.map_or(0, |birth_time| birth_time.as_nanos() as u64);
+        Ok(Some(u128::from(file.ino()) << 64 | u128::from(birth_time)))
     }
 
     #[cfg(target_os = "linux")]
@@ -298,7 +299,7 @@ impl Folder for RealFolder {
         let kind = rustix::fs::statfs(&self.path)?.f_type as u32;
         // Other file systems return their device number, which may change, or an ID that their snapshots share.
         let number =
-            TOLD_FROM_SNAPSHOTS.contains(&kind).then(|| rustix::fs::statvfs(&self.path)).transpose()?;
+            WITH_SNAPSHOT_IDS.contains(&kind).then(|| rustix::fs::statvfs(&self.path)).transpose()?;
         Ok(Volume { number: number.map(|found| found.f_fsid), renumbers: RENUMBERING.contains(&kind) })
     }
 
@@ -351,7 +352,7 @@ impl File for fs::File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        or_plainly(self.sync_data(), || Ok(rustix::fs::fsync(self)?))
+        or_plain_fsync(self.sync_data(), || Ok(rustix::fs::fsync(self)?))
     }
 }
 

@@ -61,7 +61,7 @@ impl Folder for ReadOnlyFolder {
     /// that there is no writer.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         let file = match fs::File::open(self.path().join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(Box::new(Unneeded))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(Box::new(NoLock))),
             opened => opened?,
         };
         match file.try_lock_shared() {
@@ -85,16 +85,16 @@ impl Folder for ReadOnlyFolder {
 }
 
 /// No-op lock for a directory in which no node has ever run.
-struct Unneeded;
+struct NoLock;
 
-impl Lock for Unneeded {}
+impl Lock for NoLock {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn nothing_in_it_can_be_changed() {
+    fn read_only_directory_rejects_all_changes() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("a"), b"as it was").unwrap();
         let folder = ReadOnlyFolder::new(dir.path().to_owned());
@@ -111,16 +111,16 @@ mod tests {
     }
 
     #[test]
-    fn readers_and_writers_exclude_each_other() {
+    fn shared_and_exclusive_locks_exclude_each_other() {
         let dir = tempfile::tempdir().unwrap();
-        let looked_at = ReadOnlyFolder::new(dir.path().to_owned());
+        let inspected = ReadOnlyFolder::new(dir.path().to_owned());
         let written = RealFolder::open(dir.path()).unwrap();
         let writer = written.lock("LOCK").unwrap().unwrap();
-        assert!(looked_at.lock("LOCK").unwrap().is_none());
+        assert!(inspected.lock("LOCK").unwrap().is_none());
         drop(writer);
-        let lookers = [looked_at.lock("LOCK").unwrap().unwrap(), looked_at.lock("LOCK").unwrap().unwrap()];
+        let readers = [inspected.lock("LOCK").unwrap().unwrap(), inspected.lock("LOCK").unwrap().unwrap()];
         assert!(written.lock("LOCK").unwrap().is_none());
-        drop(lookers);
+        drop(readers);
         assert!(written.lock("LOCK").unwrap().is_some());
     }
 }

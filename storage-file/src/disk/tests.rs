@@ -7,16 +7,19 @@ use super::*;
 /// Example: a disk mounted below a read-only root image. The image cannot be synced, and does not need to be.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_parent_whose_file_system_does_not_support_sync_is_accepted() {
+fn open_parent_without_sync_support_succeeds() {
     let parent = fs::File::open("/proc").unwrap();
     assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
     RealFolder::open(Path::new("/proc/self")).unwrap();
-    assert!(!is_unknown(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())), "a disk that fails is not");
+    assert!(
+        !is_unsupported(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())),
+        "a disk that fails is not"
+    );
 }
 
 /// Root can read every directory, so this test is only meaningful for other users.
 #[test]
-fn a_parent_that_is_writable_but_not_readable_is_accepted() {
+fn open_parent_writable_but_unreadable_succeeds() {
     let dir = tempfile::tempdir().unwrap();
     let parent = dir.path().join("parent");
     fs::create_dir(&parent).unwrap();
@@ -28,15 +31,16 @@ fn a_parent_that_is_writable_but_not_readable_is_accepted() {
 }
 
 #[test]
-fn a_share_that_cannot_reach_into_its_disks_cache_is_synced_plainly() {
+fn full_sync_unsupported_falls_back_to_fsync() {
     let failed = |errno: Errno| Err(io::Error::from(errno));
-    or_plainly(failed(Errno::NOTSUP), || Ok(())).unwrap();
-    or_plainly(failed(Errno::IO), || Ok(())).expect_err("after a failed sync a second one proves nothing");
-    or_plainly(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
+    or_plain_fsync(failed(Errno::NOTSUP), || Ok(())).unwrap();
+    or_plain_fsync(failed(Errno::IO), || Ok(()))
+        .expect_err("after a failed sync a second one proves nothing");
+    or_plain_fsync(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
 }
 
 #[test]
-fn a_child_process_that_inherited_a_locked_file_does_not_hold_the_lock() {
+fn lock_inherited_by_child_is_released_on_drop() {
     let dir = tempfile::tempdir().unwrap();
     let file = fs::File::create(dir.path().join("LOCK")).unwrap();
     file.try_lock().unwrap();

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Op};
 
-use crate::format::operation::{self, LogId, LogOp, Placed, Seed};
+use crate::format::operation::{self, DecodedOp, LogId, LogOp, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
 /// Page size in bytes, and the unit of [`BatchHeader::file_pages`].
@@ -21,7 +21,7 @@ pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"QBAT");
 /// Magic number of the last batch of a cleanly closed log.
-const MAGIC_OF_END: u32 = u32::from_le_bytes(*b"QEND");
+const MAGIC_CLOSED: u32 = u32::from_le_bytes(*b"QEND");
 
 /// Decoded header of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct BatchHeader {
     /// Checksum of the previous batch header, or of the segment header for a segment's first batch.
     pub(crate) prev_checksum: u32,
     /// Number of segments still needed, including the batch's own segment, or 0 if unknown.
-    pub(crate) reach: u32,
+    pub(crate) segments_needed: u32,
     /// True if the log was closed cleanly with this batch.
     pub(crate) is_end: bool,
 }
@@ -50,7 +50,7 @@ impl BatchHeader {
     pub(crate) fn encode(&self, seed: Seed, offset: u64) -> ([u8; HEADER_BYTES], u32) {
         let mut bytes = [0; HEADER_BYTES];
         let mut out = &mut bytes[..];
-        out.put_u32_le(if self.is_end { MAGIC_OF_END } else { MAGIC });
+        out.put_u32_le(if self.is_end { MAGIC_CLOSED } else { MAGIC });
         out.put_u32_le(0);
         out.put_u32_le(self.body_bytes);
         out.put_u32_le(self.op_count);
@@ -59,7 +59,7 @@ impl BatchHeader {
         out.put_u64_le(self.seq);
         out.put_u64_le(self.durable_seq);
         out.put_u32_le(self.prev_checksum);
-        out.put_u32_le(self.reach);
+        out.put_u32_le(self.segments_needed);
         let checksum = header_checksum(&bytes, seed, offset);
         bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
         (bytes, checksum)
@@ -70,7 +70,7 @@ impl BatchHeader {
         let bytes = bytes.first_chunk::<HEADER_BYTES>()?;
         let mut from = &bytes[..];
         let magic = from.get_u32_le();
-        if magic != MAGIC && magic != MAGIC_OF_END {
+        if magic != MAGIC && magic != MAGIC_CLOSED {
             return None;
         }
         let checksum = from.get_u32_le();
@@ -85,8 +85,8 @@ impl BatchHeader {
             seq: from.get_u64_le(),
             durable_seq: from.get_u64_le(),
             prev_checksum: from.get_u32_le(),
-            reach: from.get_u32_le(),
-            is_end: magic == MAGIC_OF_END,
+            segments_needed: from.get_u32_le(),
+            is_end: magic == MAGIC_CLOSED,
         };
         (header.seq <= NUMBER_MAX).then_some((header, checksum))
     }
@@ -129,11 +129,11 @@ impl Body {
     /// Appends the first of `ops` to `out`, with the following entries that fit into the same encoded operation. Returns how many of
     /// `ops` were consumed.
     pub(crate) fn push(&mut self, ops: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
-        let Some((first, behind)) = ops.split_first() else { return 0 };
+        let Some((first, following)) = ops.split_first() else { return 0 };
         let at = out.len();
-        let further = operation::encode(first, behind, seed, out);
+        let extra_entries = operation::encode(first, following, seed, out);
         self.count(&out[at..]);
-        1 + further
+        1 + extra_entries
     }
 
     /// Appends an operation that selects or removes a log.
@@ -144,10 +144,10 @@ impl Body {
     }
 
     /// Recomputes the checksums of all operations in an encoded body for a segment with `seed`.
-    pub(crate) fn seed_again(mut bytes: &mut [u8], seed: Seed) -> Self {
+    pub(crate) fn reseed(mut bytes: &mut [u8], seed: Seed) -> Self {
         let mut body = Self::default();
         while !bytes.is_empty() {
-            let taken = operation::seed_again(bytes, seed);
+            let taken = operation::reseed(bytes, seed);
             body.count(bytes);
             bytes = &mut bytes[taken..];
         }
@@ -164,17 +164,17 @@ impl Body {
         new_seed: Seed,
         out: &mut Vec<u8>,
     ) -> Option<()> {
-        let mut names_a_log = false;
+        let mut has_log_op = false;
         for _ in 0..header.op_count {
             let (op, taken) = operation::decode(from, seed).ok()?;
-            names_a_log |= matches!(op, Placed::Log(_));
+            has_log_op |= matches!(op, DecodedOp::Log(_));
             let at = out.len();
             out.extend_from_slice(&from[..taken]);
-            operation::seed_again(&mut out[at..], new_seed);
+            operation::reseed(&mut out[at..], new_seed);
             self.count(&out[at..]);
             from = &from[taken..];
         }
-        if names_a_log {
+        if has_log_op {
             // The next source batch began in group 0, so select group 0 explicitly in the merged batch.
             self.push_log_op(LogOp::Select(LogId::FIRST), new_seed, out);
         }
@@ -188,7 +188,7 @@ impl Body {
     }
 
     /// Writes the batch header into the first 48 bytes of `batch`. Returns the header's checksum.
-    pub(crate) fn seal(self, batch: &mut [u8], position: &BatchPosition) -> u32 {
+    pub(crate) fn write_header(self, batch: &mut [u8], position: &BatchPosition) -> u32 {
         let body_bytes = (batch.len() - HEADER_BYTES) as u32;
         let Self { op_count, ops_checksum } = self;
         let header = BatchHeader { body_bytes, op_count, ops_checksum, ..position.header };
@@ -218,7 +218,7 @@ pub(crate) fn encode(
         }
     }
     out.put_bytes(0, padding);
-    body.seal(&mut out[start..], position)
+    body.write_header(&mut out[start..], position)
 }
 
 /// Calls `each` with every operation of a batch, its offset in the body and its length. After an error the whole batch is invalid,
@@ -228,7 +228,7 @@ pub(crate) fn decode_body<'a>(
     body: &'a [u8],
     seed: Seed,
     headers: &mut Vec<u8>,
-    mut each: impl FnMut(Placed<'a>, usize, usize),
+    mut each: impl FnMut(DecodedOp<'a>, usize, usize),
 ) -> Result<(), String> {
     headers.clear();
     let mut offset = 0;
@@ -252,10 +252,10 @@ pub(crate) fn decode_body<'a>(
 }
 
 /// Returns whether all checksums of `body` match, even if this version cannot decode the content.
-pub(crate) fn is_whole(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
+pub(crate) fn has_valid_checksums(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
     let mut ops_checksum = 0;
     for _ in 0..header.op_count {
-        let Some(taken) = operation::is_whole(body, seed) else { return false };
+        let Some(taken) = operation::has_valid_checksums(body, seed) else { return false };
         ops_checksum = crc32c::crc32c_append(ops_checksum, &body[..operation::HEADER_BYTES]);
         body = &body[taken..];
     }

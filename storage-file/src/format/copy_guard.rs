@@ -30,7 +30,7 @@ const VERSION_WITH_VOLUME: u32 = 3;
 const BYTES_WITH_VOLUME: u64 = 56;
 
 /// Decoded content of `PLACE`.
-struct FileMarks {
+struct Place {
     store: StoreId,
     number: u128,
     volume: Option<u64>,
@@ -80,12 +80,12 @@ const RENUMBERED: &str = "this kind of file system may give its files other numb
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown
 /// birth time matches any other.
 const fn is_same(one: u128, other: u128) -> bool {
-    let (number, born) = (one >> 64 == other >> 64, [one as u64, other as u64]);
-    number && (born[0] == born[1] || born[0] == 0 || born[1] == 0)
+    let (number, birth_time) = (one >> 64 == other >> 64, [one as u64, other as u64]);
+    number && (birth_time[0] == birth_time[1] || birth_time[0] == 0 || birth_time[1] == 0)
 }
 
 /// Reads `PLACE`. Returns `None` if the file is missing or damaged.
-fn read(folder: &dyn Folder) -> io::Result<Option<FileMarks>> {
+fn read(folder: &dyn Folder) -> io::Result<Option<Place>> {
     if !folder.list()?.iter().any(|name| name == FILE) {
         return Ok(None);
     }
@@ -103,7 +103,7 @@ fn read(folder: &dyn Folder) -> io::Result<Option<FileMarks>> {
     let volume = from.try_get_u64_le().ok();
     let is_known = version == if volume.is_some() { VERSION_WITH_VOLUME } else { VERSION };
     let is_sound = held[..8] == MAGIC && is_known && checksum == crc32c::crc32c(held).to_le_bytes();
-    Ok(is_sound.then_some(FileMarks { store, number, volume }))
+    Ok(is_sound.then_some(Place { store, number, volume }))
 }
 
 /// Replaces `PLACE` with a new file, so that all earlier copies of the directory are rejected.

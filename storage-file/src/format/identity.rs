@@ -14,7 +14,7 @@ const MAGIC: [u8; 8] = *b"QRMIDENT";
 /// Format version for an ordinary log.
 const FORMAT_VERSION: u32 = 1;
 /// Format version for a log that replaced a damaged log. Also the newest version that this program reads.
-const FORMAT_VERSION_OF_SUBSTITUTES: u32 = 2;
+const FORMAT_VERSION_REPLACEMENT: u32 = 2;
 /// Maximum number of bytes read from the file. The cluster and engine names are much shorter.
 const FILE_BYTES_MAX: u64 = 4096;
 
@@ -27,7 +27,7 @@ pub(crate) fn create(
 ) -> Result<(), StorageError> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MAGIC);
-    bytes.put_u32_le(if is_substitute { FORMAT_VERSION_OF_SUBSTITUTES } else { FORMAT_VERSION });
+    bytes.put_u32_le(if is_substitute { FORMAT_VERSION_REPLACEMENT } else { FORMAT_VERSION });
     bytes.put_u32_le(0);
     bytes.put_u128_le(store.0);
     bytes.put_u64_le(identity.node.0);
@@ -37,7 +37,7 @@ pub(crate) fn create(
     }
     let checksum = checksum(&bytes);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-    segment::write_whole(folder, FILE, &bytes)
+    segment::write_atomically(folder, FILE, &bytes)
         .map_err(StorageError::io("cannot write", folder.path().join(FILE)))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn owner(folder: &dyn Folder) -> Result<Owner, StorageError> {
         let problem = format!("its content is invalid, so the owner of the log is unknown; {REMEDY}");
         return Err(StorageError::Corrupt { file: path, offset: 0, problem });
     };
-    let (oldest, supported) = (FORMAT_VERSION, FORMAT_VERSION_OF_SUBSTITUTES);
+    let (oldest, supported) = (FORMAT_VERSION, FORMAT_VERSION_REPLACEMENT);
     found.ok_or(StorageError::Version { path, found: version, oldest, supported })
 }
 
@@ -130,14 +130,14 @@ fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
     if stated != checksum(bytes) {
         return None;
     }
-    if version > FORMAT_VERSION_OF_SUBSTITUTES {
+    if version > FORMAT_VERSION_REPLACEMENT {
         return Some((version, None));
     }
     let store = StoreId(from.try_get_u128_le().ok()?);
     let node = from.try_get_u64_le().ok()?;
     let cluster = take_name(&mut from)?;
     let engine = take_name(&mut from)?;
-    let is_substitute = version == FORMAT_VERSION_OF_SUBSTITUTES;
+    let is_substitute = version == FORMAT_VERSION_REPLACEMENT;
     from.is_empty().then_some((version, Some(Owner { store, is_substitute, node, cluster, engine })))
 }
 

@@ -58,13 +58,13 @@ impl LogId {
     }
 
     /// Derives the log's store ID from the store ID of its directory.
-    pub(crate) fn store(self, of_folder: StoreId) -> StoreId {
-        StoreId(of_folder.0 ^ (u128::from(self.number) << 32 | u128::from(self.group.0)))
+    pub(crate) fn store(self, directory_store: StoreId) -> StoreId {
+        StoreId(directory_store.0 ^ (u128::from(self.number) << 32 | u128::from(self.group.0)))
     }
 
     /// Inverts [`store`](Self::store). Returns `None` if `store` belongs to another directory.
-    pub(crate) fn of_store(store: StoreId, of_folder: StoreId) -> Option<Self> {
-        let bits = store.0 ^ of_folder.0;
+    pub(crate) fn of_store(store: StoreId, directory_store: StoreId) -> Option<Self> {
+        let bits = store.0 ^ directory_store.0;
         Some(Self { group: GroupId(bits as u32), number: u64::try_from(bits >> 32).ok()? })
             .filter(|id| id.is_valid())
     }
@@ -121,9 +121,9 @@ pub(crate) fn encoded_len(op: &Op) -> usize {
 
 /// Appends `op` to `out`, with checksums for a segment with `seed`. If `op` is an entry, also appends the entries at the front of
 /// `following` that can share the operation. Returns the number of operations taken from `following`.
-pub(crate) fn encode(op: &Op, behind: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
+pub(crate) fn encode(op: &Op, following: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
     match op {
-        Op::Put(entry) => return encode_entries(entry, behind, seed, out),
+        Op::Put(entry) => return encode_entries(entry, following, seed, out),
         Op::HardState(bytes) => encode_other(HARD_STATE, bytes, seed, out),
         Op::TruncateFrom(from) => encode_other(TRUNCATE_FROM, &from.0.to_le_bytes(), seed, out),
         Op::Compact { upto, generation } => encode_other(COMPACT, &position(*upto, *generation), seed, out),
@@ -137,26 +137,26 @@ pub(crate) fn encode(op: &Op, behind: &[Op], seed: Seed, out: &mut Vec<u8>) -> u
     0
 }
 
-fn encode_entries(first: &Entry, behind: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
+fn encode_entries(first: &Entry, following: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.put_slice(&[0; HEADER_BYTES]);
-    let entries = behind.iter().map_while(|op| if let Op::Put(next) = op { Some(next) } else { None });
-    let further = run::encode(first, &mut entries.peekable(), RUN_BYTES_MAX, out);
+    let entries = following.iter().map_while(|op| if let Op::Put(next) = op { Some(next) } else { None });
+    let extra_entries = run::encode(first, &mut entries.peekable(), RUN_BYTES_MAX, out);
     let (bytes, payload) = out[start..].split_at_mut(HEADER_BYTES);
     let mut header = Header::new(PUT, payload);
-    if further > 0 {
-        let behind = behind[..further.into()]
+    if extra_entries > 0 {
+        let following = following[..extra_entries.into()]
             .iter()
             .filter_map(|op| if let Op::Put(entry) = op { Some(entry) } else { None });
-        header.join(further, std::iter::once(first).chain(behind), payload);
+        header.join(extra_entries, std::iter::once(first).chain(following), payload);
     }
-    bytes.copy_from_slice(&header.seal(seed, payload));
+    bytes.copy_from_slice(&header.with_checksum(seed, payload));
     out.resize(out.len().next_multiple_of(8), 0);
-    further.into()
+    extra_entries.into()
 }
 
 fn encode_other(kind: u8, payload: &[u8], seed: Seed, out: &mut Vec<u8>) {
-    out.put_slice(&Header::new(kind, payload).seal(seed, payload));
+    out.put_slice(&Header::new(kind, payload).with_checksum(seed, payload));
     out.put_slice(payload);
     out.resize(out.len().next_multiple_of(8), 0);
 }
@@ -171,11 +171,11 @@ fn position(index: Index, generation: Generation) -> [u8; 24] {
 }
 
 /// Recomputes the checksum of the encoded operation at the front of `bytes` for a segment with `seed`. Returns the operation's length.
-pub(crate) fn seed_again(bytes: &mut [u8], seed: Seed) -> usize {
+pub(crate) fn reseed(bytes: &mut [u8], seed: Seed) -> usize {
     let (header, payload) = bytes.split_at_mut(HEADER_BYTES);
     let read = Header(std::array::from_fn(|at| header[at]));
-    header.copy_from_slice(&read.seal(seed, payload));
-    read.whole_len()
+    header.copy_from_slice(&read.with_checksum(seed, payload));
+    read.padded_len()
 }
 
 /// Initial value of all checksums in a segment: the CRC of the segment's salt.
@@ -201,17 +201,17 @@ impl Header {
 
     /// Sets the number of entries after the first, and the joint checksum. The joint checksum covers the payload that the header checksum
     /// does not.
-    fn join<'a>(&mut self, further: u16, entries: impl Iterator<Item = &'a Entry>, payload: &[u8]) {
-        let has_own_checksums = payload.len() / (usize::from(further) + 1) >= OWN_CHECKSUM_BYTES_MIN;
+    fn join<'a>(&mut self, extra_entries: u16, entries: impl Iterator<Item = &'a Entry>, payload: &[u8]) {
+        let has_own_checksums = payload.len() / (usize::from(extra_entries) + 1) >= OWN_CHECKSUM_BYTES_MIN;
         let joint = if has_own_checksums {
             let mut joint = Joint::default();
             entries.for_each(|entry| joint.push(entry.checksum));
             joint.get()
         } else {
-            crc32c::crc32c(&payload[self.guarded_len()..])
+            crc32c::crc32c(&payload[self.covered_len()..])
         };
         self.0[1] = has_own_checksums.into();
-        self.0[2..4].copy_from_slice(&further.to_le_bytes());
+        self.0[2..4].copy_from_slice(&extra_entries.to_le_bytes());
         self.0[12..].copy_from_slice(&joint.to_le_bytes());
     }
 
@@ -219,9 +219,9 @@ impl Header {
     fn joint_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
         let has_own_checksums = self.0[1] != 0;
         if has_own_checksums {
-            run::check(payload, self.further())
+            run::check(payload, self.extra_entries())
         } else {
-            Ok(crc32c::crc32c(&payload[self.guarded_len()..]))
+            Ok(crc32c::crc32c(&payload[self.covered_len()..]))
         }
     }
 
@@ -230,7 +230,7 @@ impl Header {
     }
 
     /// Returns the number of entries after the first.
-    const fn further(&self) -> u16 {
+    const fn extra_entries(&self) -> u16 {
         u16::from_le_bytes([self.0[2], self.0[3]])
     }
 
@@ -243,51 +243,51 @@ impl Header {
     }
 
     /// Returns the operation's length in bytes, including header and padding.
-    const fn whole_len(&self) -> usize {
+    const fn padded_len(&self) -> usize {
         (HEADER_BYTES + self.payload_len()).next_multiple_of(8)
     }
 
     /// Returns the length of the payload prefix that the header checksum covers.
-    const fn guarded_len(&self) -> usize {
+    const fn covered_len(&self) -> usize {
         let len = self.payload_len();
         if self.kind() == PUT && len > record::HEADER_BYTES { record::HEADER_BYTES } else { len }
     }
 
     /// Returns the header bytes with the checksum for a segment with `seed`.
-    fn seal(&self, seed: Seed, payload: &[u8]) -> [u8; HEADER_BYTES] {
+    fn with_checksum(&self, seed: Seed, payload: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = self.0;
         bytes[8..12].copy_from_slice(&self.checksum(seed, payload).to_le_bytes());
         bytes
     }
 
     fn checksum(&self, seed: Seed, payload: &[u8]) -> u32 {
-        let guarded = &payload[..self.guarded_len()];
+        let covered = &payload[..self.covered_len()];
         // Hashing one buffer is faster than hashing two, and nearly all operations have this length.
-        let checksum = if let Ok(guarded) = <&[u8; record::HEADER_BYTES]>::try_from(guarded) {
-            let mut piece = Piece([0; 8 + record::HEADER_BYTES]);
-            piece.0[..8].copy_from_slice(&self.0[..8]);
-            piece.0[8..].copy_from_slice(guarded);
-            crc32c::crc32c_append(seed.0, &piece.0)
+        let checksum = if let Ok(covered) = <&[u8; record::HEADER_BYTES]>::try_from(covered) {
+            let mut chunk = AlignedBuffer([0; 8 + record::HEADER_BYTES]);
+            chunk.0[..8].copy_from_slice(&self.0[..8]);
+            chunk.0[8..].copy_from_slice(covered);
+            crc32c::crc32c_append(seed.0, &chunk.0)
         } else {
-            crc32c::crc32c_append(crc32c::crc32c_append(seed.0, &self.0[..8]), guarded)
+            crc32c::crc32c_append(crc32c::crc32c_append(seed.0, &self.0[..8]), covered)
         };
-        if self.further() == 0 { checksum } else { crc32c::crc32c_append(checksum, &self.0[12..]) }
+        if self.extra_entries() == 0 { checksum } else { crc32c::crc32c_append(checksum, &self.0[12..]) }
     }
 }
 
 /// Checksum input, aligned so that the CPU hashes 8 bytes at a time from the start.
 #[repr(align(8))]
-struct Piece([u8; 8 + record::HEADER_BYTES]);
+struct AlignedBuffer([u8; 8 + record::HEADER_BYTES]);
 
 /// A decoded operation. Entries borrow from the segment's bytes.
 #[derive(Debug)]
-pub(crate) enum Placed<'a> {
+pub(crate) enum DecodedOp<'a> {
     Put(Run<'a>),
     Other(Op),
     Log(LogOp),
 }
 
-impl Placed<'_> {
+impl DecodedOp<'_> {
     /// Converts the operation into one [`Op`] per entry, and copies the entry bodies.
     #[cfg(feature = "tool")]
     pub(crate) fn into_ops(self) -> Vec<Result<Op, String>> {
@@ -304,32 +304,32 @@ impl Placed<'_> {
 
 /// Decodes the operation at the front of `bytes`, and returns it with its length. The error describes the fault.
 #[inline]
-pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(Placed<'_>, usize), String> {
+pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize), String> {
     let (header, payload) = take(bytes, seed)?;
-    let taken = header.whole_len();
+    let taken = header.padded_len();
     match header.kind() {
         PUT => {}
-        kind @ (SELECT | REMOVE) => return Ok((Placed::Log(LogOp::decode(kind, payload)?), taken)),
-        kind => return Ok((Placed::Other(decode_other(kind, payload)?), taken)),
+        kind @ (SELECT | REMOVE) => return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), taken)),
+        kind => return Ok((DecodedOp::Other(decode_other(kind, payload)?), taken)),
     }
-    let entries = Run::decode(payload, header.further()).map_err(|error| error.to_string())?;
-    if header.further() > 0 {
+    let entries = Run::decode(payload, header.extra_entries()).map_err(|error| error.to_string())?;
+    if header.extra_entries() > 0 {
         let whose = || format!("entries {} to {}", entries.first().index, entries.last());
         let found = header.joint_checksum(payload).map_err(|error| format!("{}: {error}", whose()))?;
         check(found, header.number_at(12), || whose() + " have")?;
     }
-    Ok((Placed::Put(entries), taken))
+    Ok((DecodedOp::Put(entries), taken))
 }
 
 /// Returns the length of the operation at the front of `bytes` if all its checksums match, even if this version cannot decode it.
-pub(crate) fn is_whole(bytes: &[u8], seed: Seed) -> Option<usize> {
+pub(crate) fn has_valid_checksums(bytes: &[u8], seed: Seed) -> Option<usize> {
     let (header, payload) = take(bytes, seed).ok()?;
-    let is_whole = match (header.kind(), header.further()) {
+    let has_valid_checksums = match (header.kind(), header.extra_entries()) {
         (PUT, 0) => record::is_whole(payload),
         (PUT, _) => header.joint_checksum(payload) == Ok(header.number_at(12)),
         _ => true,
     };
-    is_whole.then_some(header.whole_len())
+    has_valid_checksums.then_some(header.padded_len())
 }
 
 /// Error text for valid data that this version cannot decode. Quarantine matches on this text.
@@ -365,17 +365,17 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, 
     }
     let (header, payload) = take(bytes, seed).ok()?;
     let (first, _) = record::decode_header(payload).ok()?;
-    let last = first.index.0.saturating_add(header.further().into());
-    Some((first.index, Index(last), header.whole_len()))
+    let last = first.index.0.saturating_add(header.extra_entries().into());
+    Some((first.index, Index(last), header.padded_len()))
 }
 
 /// Verifies the operation header at the front of `bytes`, and returns it with the payload.
 #[inline]
 fn take(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
-    let (header, behind) = bytes.split_first_chunk().ok_or("an operation is cut short")?;
+    let (header, following) = bytes.split_first_chunk().ok_or("an operation is cut short")?;
     let header = Header(*header);
-    let payload = behind.get(..header.payload_len()).ok_or("an operation is cut short")?;
-    if header.whole_len() > bytes.len() {
+    let payload = following.get(..header.payload_len()).ok_or("an operation is cut short")?;
+    if header.padded_len() > bytes.len() {
         return Err("an operation is cut short".to_owned());
     }
     check(header.checksum(seed, payload), header.number_at(8), || "an operation has".to_owned())?;

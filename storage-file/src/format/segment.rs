@@ -26,7 +26,7 @@ const BLANK_BYTES: usize = 1 << 20;
 /// Format version written while the directory has only group 0.
 pub(crate) const FORMAT_VERSION: u16 = 5;
 /// Format version written once the directory has had several groups. Also the newest version that this program reads.
-pub(crate) const FORMAT_VERSION_OF_GROUPS: u16 = 6;
+pub(crate) const FORMAT_VERSION_WITH_GROUPS: u16 = 6;
 /// Oldest format version that this program reads. Version 1 had no seals, without which a missing segment may go undetected.
 const FORMAT_VERSION_MIN: u16 = 2;
 
@@ -102,7 +102,7 @@ impl SegmentHeader {
         if stated != checksum(fields) {
             return None;
         }
-        if min_reader_version > FORMAT_VERSION_OF_GROUPS {
+        if min_reader_version > FORMAT_VERSION_WITH_GROUPS {
             return Some(Err(HeaderProblem::Version(min_reader_version)));
         }
         if version < FORMAT_VERSION_MIN {
@@ -199,7 +199,7 @@ impl Segment {
             Err(HeaderProblem::Spare) => return Ok(None),
             Err(HeaderProblem::Blank) => return Self::blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
-                let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_OF_GROUPS.into());
+                let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
                 return Err(StorageError::Version { path, found: found.into(), oldest, supported });
             }
             Err(HeaderProblem::Damaged) => return Err(damaged(path, "its header is invalid")),
@@ -216,9 +216,9 @@ impl Segment {
     fn blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, StorageError> {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
-            let piece = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
-            file.read_at(piece, at).map_err(StorageError::io("cannot read", &path))?;
-            if piece.iter().any(|byte| *byte != 0) {
+            let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
+            file.read_at(chunk, at).map_err(StorageError::io("cannot read", &path))?;
+            if chunk.iter().any(|byte| *byte != 0) {
                 return Err(damaged(path, "its header is gone, though something follows it"));
             }
         }
@@ -243,7 +243,7 @@ impl Segment {
     }
 
     /// Keeps `file` open for current readers. Call before the file is unlinked.
-    pub(crate) fn outlive_name(&self, file: Arc<dyn File>) {
+    pub(crate) fn keep_open(&self, file: Arc<dyn File>) {
         *lock(&self.file) = Handle::Removed(file);
     }
 }
@@ -270,7 +270,7 @@ pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open th
 pub(crate) const UNFINISHED: &str = ".new";
 
 /// Writes the file `name` atomically and durably, through a temporary file.
-pub(crate) fn write_whole(folder: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_atomically(folder: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
     let unfinished = format!("{name}{UNFINISHED}");
     if folder.list()?.contains(&unfinished) {
         folder.remove(&unfinished)?;

@@ -11,7 +11,7 @@ use consensus_api::{
 use super::shared_log::{Progress, SharedLog, Waiter};
 use super::snapshots::{self, GroupSnapshots};
 use crate::format::operation::LogId;
-use crate::log::refusal;
+use crate::log::rejection_reason;
 use crate::reader::FileReader;
 
 /// The log of one group in a [`SharedFileLog`](crate::SharedFileLog).
@@ -40,10 +40,10 @@ impl LogStorage for GroupLog {
 
     fn attach(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
         snapshots::remove_leftovers(&self.shared, self.id)?;
-        let outline = self.shared.log.resources.shared.logs().get(self.id).map(|log| log.outline.clone());
+        let summary = self.shared.log.resources.shared.logs().get(self.id).map(|log| log.summary.clone());
         Ok(Recovered {
             store: self.id.store(self.shared.store),
-            outline: outline.unwrap_or_default(),
+            outline: summary.unwrap_or_default(),
             // The groups of the damaged store are unknown. If every group counted as lost forever, such hosts could never bootstrap a new
             // group.
             is_substitute: self.shared.is_substitute && (self.id == LogId::FIRST || self.shared.is_new),
@@ -53,7 +53,7 @@ impl LogStorage for GroupLog {
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         self.check()?;
-        if let Some(what) = refusal(&batch) {
+        if let Some(what) = rejection_reason(&batch) {
             self.is_poisoned = true;
             return Err(StorageError::Unsupported { what });
         }
@@ -74,7 +74,7 @@ impl LogStorage for GroupLog {
     }
 
     fn room(&self) -> DiskSpace {
-        self.shared.room()
+        self.shared.disk_space()
     }
 
     fn reader(&self) -> FileReader {

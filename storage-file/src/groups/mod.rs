@@ -21,7 +21,7 @@ use futures::channel::oneshot;
 pub use self::group_log::GroupLog;
 use self::shared_log::{Progress, SharedLog, Waiter};
 #[cfg(feature = "tool")]
-pub(crate) use self::snapshots::folder_name;
+pub(crate) use self::snapshots::directory_name;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
 use crate::format::identity;
@@ -57,7 +57,7 @@ impl SharedFileLog {
     /// # Errors
     /// See [`FileLog::open_with_config`].
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
-        FileLog::open_with_config(path, config).map(Self::around)
+        FileLog::open_with_config(path, config).map(Self::from_log)
     }
 
     /// Opens and locks the logs in any [`Folder`] implementation, with `config`.
@@ -65,10 +65,10 @@ impl SharedFileLog {
     /// # Errors
     /// See [`FileLog::open_with_config`].
     pub fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
-        FileLog::open_in_with_config(folder, config).map(Self::around)
+        FileLog::open_in_with_config(folder, config).map(Self::from_log)
     }
 
-    fn around(log: FileLog) -> Self {
+    fn from_log(log: FileLog) -> Self {
         Self { shared: Arc::new(SharedLog::new(log)), logs: BTreeMap::new(), removals: 0, is_attached: false }
     }
 
@@ -185,7 +185,7 @@ impl GroupStorage for SharedFileLog {
         let writer = &self.shared.log.resources.shared;
         while let Poll::Ready(durable) = writer.poll(cx) {
             match durable {
-                Ok(ticket) => self.shared.report(ticket),
+                Ok(seq) => self.shared.report(seq),
                 Err(error) => {
                     self.shared.fail(error.clone());
                     self.wake_all();
@@ -193,7 +193,7 @@ impl GroupStorage for SharedFileLog {
                 }
             }
         }
-        if self.shared.set_room(self.shared.log.room()) {
+        if self.shared.set_disk_space(self.shared.log.room()) {
             self.wake_all();
         }
         writer.take_overdue(overdue);

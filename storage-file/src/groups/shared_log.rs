@@ -10,7 +10,7 @@ use consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
 
-use super::snapshots::{self, SnapshotFolders};
+use super::snapshots::{self, SnapshotDirectories};
 use crate::format::operation::{LogId, LogOp};
 use crate::log::{FileLog, NOT_ATTACHED};
 use crate::mutex::lock;
@@ -23,21 +23,21 @@ pub(super) struct SharedLog {
     pub(super) is_substitute: bool,
     /// True if this process created the store.
     pub(super) is_new: bool,
-    pub(super) snapshot_folders: Arc<SnapshotFolders>,
-    tickets: Mutex<Tickets>,
-    room: AtomicU8,
+    pub(super) snapshot_directories: Arc<SnapshotDirectories>,
+    in_flight: Mutex<InFlight>,
+    disk_space: AtomicU8,
     failure: OnceLock<StorageError>,
 }
 
 /// Batches that are submitted but not yet reported durable.
 #[derive(Default)]
-struct Tickets {
+struct InFlight {
     /// Sequence number of the last submitted batch.
     last: WriteSeq,
     /// One waiter per batch in flight, oldest first. The last waiter belongs to `last`.
     waiters: VecDeque<Waiter>,
     /// True if a batch was queued since the writer thread was last woken.
-    has_news: bool,
+    needs_wakeup: bool,
     /// Waker of the task that calls `poll_work`, which wakes the writer thread.
     waker: Option<Waker>,
 }
@@ -82,31 +82,31 @@ impl Progress {
 }
 
 /// All values of [`DiskSpace`], indexed by discriminant.
-const ROOMS: [DiskSpace; 3] = [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent];
+const DISK_SPACE_LEVELS: [DiskSpace; 3] = [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent];
 
 impl SharedLog {
     pub(super) fn new(log: FileLog) -> Self {
         Self {
-            snapshot_folders: Arc::new(SnapshotFolders::new(log.file_snapshots())),
+            snapshot_directories: Arc::new(SnapshotDirectories::new(log.file_snapshots())),
             log,
             store: StoreId::default(),
             is_substitute: false,
             is_new: false,
-            tickets: Mutex::default(),
-            room: AtomicU8::new(DiskSpace::Ample as u8),
+            in_flight: Mutex::default(),
+            disk_space: AtomicU8::new(DiskSpace::Ample as u8),
             failure: OnceLock::new(),
         }
     }
 
     /// Queues a batch without waking the writer thread, because other groups may submit batches in the same scheduler tick.
     pub(super) fn submit(&self, log_op: Option<LogOp>, batch: &Batch, waiter: Waiter) {
-        let mut tickets = lock(&self.tickets);
-        tickets.last.0 += 1;
-        self.log.queue.push(tickets.last, log_op, batch, self.log.resources.shared.seed());
-        tickets.waiters.push_back(waiter);
-        tickets.has_news = true;
-        let waker = tickets.waker.take();
-        drop(tickets);
+        let mut in_flight = lock(&self.in_flight);
+        in_flight.last.0 += 1;
+        self.log.queue.push(in_flight.last, log_op, batch, self.log.resources.shared.seed());
+        in_flight.waiters.push_back(waiter);
+        in_flight.needs_wakeup = true;
+        let waker = in_flight.waker.take();
+        drop(in_flight);
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -114,27 +114,28 @@ impl SharedLog {
 
     /// Starts writing the queued batches, and registers `task` to be woken by the next `submit`.
     pub(super) fn begin_writing(&self, task: &Waker) {
-        let mut tickets = lock(&self.tickets);
-        tickets.waker.get_or_insert_with(|| task.clone()).clone_from(task);
-        let has_news = std::mem::take(&mut tickets.has_news);
-        drop(tickets);
+        let mut in_flight = lock(&self.in_flight);
+        in_flight.waker.get_or_insert_with(|| task.clone()).clone_from(task);
+        let needs_wakeup = std::mem::take(&mut in_flight.needs_wakeup);
+        drop(in_flight);
         match &self.log.writer_thread {
             Some(writer) if writer.is_inline() => writer.write(),
-            Some(_) if has_news => self.log.queue.wake_for_batches(),
+            Some(_) if needs_wakeup => self.log.queue.wake_for_batches(),
             _ => {}
         }
     }
 
     /// Writes the queued batches on the calling thread, unless all batches of the group with `progress` are written already.
     pub(super) fn write_now(&self, progress: &Arc<Progress>) -> Result<(), StorageError> {
-        let tickets = lock(&self.tickets);
-        let is_its = |waiter: &Waiter| matches!(waiter, Waiter::Group(its, _) if Arc::ptr_eq(its, progress));
-        let Some(later) = tickets.waiters.iter().rev().position(is_its) else { return Ok(()) };
-        let last = WriteSeq(tickets.last.0 - later as u64);
-        drop(tickets);
+        let in_flight = lock(&self.in_flight);
+        let is_of_group =
+            |waiter: &Waiter| matches!(waiter, Waiter::Group(waiting, _) if Arc::ptr_eq(waiting, progress));
+        let Some(later) = in_flight.waiters.iter().rev().position(is_of_group) else { return Ok(()) };
+        let last = WriteSeq(in_flight.last.0 - later as u64);
+        drop(in_flight);
         let writer = &self.log.resources.shared;
         if !writer.has_written(last)? {
-            self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_beside_thread();
+            self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_on_caller();
         }
         if writer.has_written(last)? {
             return Ok(());
@@ -144,14 +145,14 @@ impl SharedLog {
 
     /// Notifies the waiters of all batches up to `durable`.
     pub(super) fn report(&self, durable: WriteSeq) {
-        let mut tickets = lock(&self.tickets);
-        let mut later = (tickets.last.0 - durable.0) as usize;
+        let mut in_flight = lock(&self.in_flight);
+        let mut later = (in_flight.last.0 - durable.0) as usize;
         if mutated("file/all-groups-told-durable") {
             later = 0;
         }
-        let count = tickets.waiters.len().saturating_sub(later);
-        let served: Vec<Waiter> = tickets.waiters.drain(..count).collect();
-        drop(tickets);
+        let count = in_flight.waiters.len().saturating_sub(later);
+        let served: Vec<Waiter> = in_flight.waiters.drain(..count).collect();
+        drop(in_flight);
         // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache misses.
         for waiter in &served {
             if let Waiter::Group(progress, seq) = waiter {
@@ -172,7 +173,7 @@ impl SharedLog {
     /// Records a failure, which every later call returns.
     pub(super) fn fail(&self, error: StorageError) {
         self.failure.get_or_init(|| error);
-        lock(&self.tickets).waiters.clear();
+        lock(&self.in_flight).waiters.clear();
     }
 
     /// Returns the recorded failure, if any. Every group gets the original error.
@@ -180,12 +181,12 @@ impl SharedLog {
         self.failure.get().map_or(Ok(()), |failure| Err(failure.clone()))
     }
 
-    pub(super) fn room(&self) -> DiskSpace {
-        ROOMS[usize::from(self.room.load(Ordering::Relaxed))]
+    pub(super) fn disk_space(&self) -> DiskSpace {
+        DISK_SPACE_LEVELS[usize::from(self.disk_space.load(Ordering::Relaxed))]
     }
 
     /// Stores the disk space level. Returns whether the level changed.
-    pub(super) fn set_room(&self, room: DiskSpace) -> bool {
-        self.room.swap(room as u8, Ordering::Relaxed) != room as u8
+    pub(super) fn set_disk_space(&self, disk_space: DiskSpace) -> bool {
+        self.disk_space.swap(disk_space as u8, Ordering::Relaxed) != disk_space as u8
     }
 }

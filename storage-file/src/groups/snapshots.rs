@@ -17,46 +17,56 @@ use super::shared_log::SharedLog;
 use crate::disk::Folder;
 use crate::format::operation::LogId;
 use crate::mutex::lock;
-use crate::snapshots::{self, FOLDER, FileSnapshots, SnapshotFolder};
+use crate::snapshots::{self, DIRECTORY, FileSnapshots, SnapshotDirectory};
 
 /// The [`SnapshotStorage`] of a group other than 0.
 pub(super) struct GroupSnapshots {
     id: LogId,
     store: StoreId,
-    folders: Arc<SnapshotFolders>,
+    directories: Arc<SnapshotDirectories>,
     /// Created when the first snapshot is written.
     files: OnceLock<Box<FileSnapshots>>,
 }
 
 /// Snapshot state shared by all groups. Holds no reference to the log, so that a snapshot handle does not keep the directory locked.
-pub(super) struct SnapshotFolders {
+pub(super) struct SnapshotDirectories {
     /// Snapshots of group 0.
     first: FileSnapshots,
     /// Logs that have a snapshot directory.
     logs: Mutex<BTreeSet<LogId>>,
 }
 
-impl SnapshotFolders {
+impl SnapshotDirectories {
     pub(super) fn new(first: FileSnapshots) -> Self {
         Self { first, logs: Mutex::default() }
     }
 
     /// Returns the snapshot storage for the directory of the log `id`.
     fn of(&self, id: LogId, store: StoreId) -> FileSnapshots {
-        let FileSnapshots { home, io_thread, recycled, begun } = &self.first;
-        let home = SnapshotFolder::new(home.root.clone(), Some(folder_name(id, store)));
-        FileSnapshots { home, io_thread: io_thread.clone(), recycled: recycled.clone(), begun: begun.clone() }
+        let FileSnapshots { directory, io_thread, recycled, begun } = &self.first;
+        let directory = SnapshotDirectory::new(directory.root.clone(), Some(directory_name(id, store)));
+        FileSnapshots {
+            directory,
+            io_thread: io_thread.clone(),
+            recycled: recycled.clone(),
+            begun: begun.clone(),
+        }
     }
 }
 
 impl GroupSnapshots {
     pub(super) fn of(shared: &SharedLog, id: LogId) -> Self {
-        Self { id, store: shared.store, folders: shared.snapshot_folders.clone(), files: OnceLock::new() }
+        Self {
+            id,
+            store: shared.store,
+            directories: shared.snapshot_directories.clone(),
+            files: OnceLock::new(),
+        }
     }
 
     fn files(&self) -> &FileSnapshots {
-        lock(&self.folders.logs).insert(self.id);
-        self.files.get_or_init(|| Box::new(self.folders.of(self.id, self.store)))
+        lock(&self.directories.logs).insert(self.id);
+        self.files.get_or_init(|| Box::new(self.directories.of(self.id, self.store)))
     }
 }
 
@@ -66,20 +76,20 @@ impl SnapshotStorage for GroupSnapshots {
         self.files().begin(mark).await
     }
 
-    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.files().receive(delivery).await
+    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        self.files().receive(incoming).await
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        if !lock(&self.folders.logs).contains(&self.id) {
+        if !lock(&self.directories.logs).contains(&self.id) {
             return Ok(None);
         }
-        self.folders.of(self.id, self.store).latest().await
+        self.directories.of(self.id, self.store).latest().await
     }
 }
 
 /// Returns the name of the snapshot directory of the log `id`. `store` is the store ID of the data directory.
-pub(crate) fn folder_name(id: LogId, store: StoreId) -> String {
+pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
     format!("{}-{}", id.group, id.store(store))
 }
 
@@ -87,15 +97,15 @@ pub(crate) fn folder_name(id: LogId, store: StoreId) -> String {
 fn owner(name: &str, store: StoreId) -> Option<LogId> {
     let (_, of_log) = name.split_once('-')?;
     let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
-    (id != LogId::FIRST && folder_name(id, store) == name).then_some(id)
+    (id != LogId::FIRST && directory_name(id, store) == name).then_some(id)
 }
 
 /// Lists the snapshot directories, and deletes those that a crash left behind for removed logs. Returns the logs that have a directory
 /// but no batch: a snapshot may finish before the batch that creates its log is durable.
 pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let root = &*shared.log.resources.folder;
-    let names = root.folder(FOLDER).and_then(|folder| folder.folders());
-    let names = names.map_err(StorageError::io("cannot list", root.path().join(FOLDER)))?;
+    let names = root.folder(DIRECTORY).and_then(|folder| folder.folders());
+    let names = names.map_err(StorageError::io("cannot list", root.path().join(DIRECTORY)))?;
     let found: BTreeSet<LogId> = names.iter().filter_map(|name| owner(name, shared.store)).collect();
     let logs = shared.log.resources.shared.logs();
     let unwritten =
@@ -105,30 +115,30 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let (kept, removed): (BTreeSet<_>, _) =
         found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
     drop(logs);
-    *lock(&shared.snapshot_folders.logs) = kept;
-    for name in removed.into_iter().map(|id| folder_name(id, shared.store)) {
-        remove_folder(root, &name)
-            .map_err(StorageError::io("cannot remove", root.path().join(FOLDER).join(name)))?;
+    *lock(&shared.snapshot_directories.logs) = kept;
+    for name in removed.into_iter().map(|id| directory_name(id, shared.store)) {
+        remove_directory(root, &name)
+            .map_err(StorageError::io("cannot remove", root.path().join(DIRECTORY).join(name)))?;
     }
     Ok(unwritten.into_values().collect())
 }
 
 /// Removes the unfinished snapshots of the log `id`.
 pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), StorageError> {
-    if !lock(&shared.snapshot_folders.logs).contains(&id) {
+    if !lock(&shared.snapshot_directories.logs).contains(&id) {
         return Ok(());
     }
-    snapshots::remove_leftovers_in(&*shared.snapshot_folders.of(id, shared.store).home.open()?)
+    snapshots::remove_leftovers_in(&*shared.snapshot_directories.of(id, shared.store).directory.open()?)
 }
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.
 pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
     let name = id
-        .filter(|id| lock(&shared.snapshot_folders.logs).remove(id))
-        .map(|id| folder_name(id, shared.store));
+        .filter(|id| lock(&shared.snapshot_directories.logs).remove(id))
+        .map(|id| directory_name(id, shared.store));
     let root = shared.log.resources.folder.clone();
     shared.log.resources.background.post(move || {
-        if let Some(Err(error)) = name.map(|name| remove_folder(&*root, &name)) {
+        if let Some(Err(error)) = name.map(|name| remove_directory(&*root, &name)) {
             tracing::warn!(%error, "cannot remove the snapshots of a removed group; the next start tries again");
         }
         // The receiver may have been dropped.
@@ -136,8 +146,8 @@ pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sende
     });
 }
 
-fn remove_folder(root: &dyn Folder, name: &str) -> io::Result<()> {
-    let parent = root.folder(FOLDER)?;
+fn remove_directory(root: &dyn Folder, name: &str) -> io::Result<()> {
+    let parent = root.folder(DIRECTORY)?;
     let folder = parent.folder(name)?;
     folder.list()?.iter().try_for_each(|file| folder.remove(file))?;
     // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory name.

@@ -61,7 +61,7 @@ impl Extent {
     }
 
     /// Returns whether all entries written in the extent are still live.
-    const fn is_whole(&self) -> bool {
+    const fn is_all_live(&self) -> bool {
         self.record_bytes > 0
     }
 
@@ -92,7 +92,7 @@ impl fmt::Debug for Extents {
 
 impl Extents {
     /// Applies a part of a batch whose body begins at the offset `body_at` of `segment`.
-    pub(crate) fn take(&mut self, part: &Part, body_at: u64, segment: &Arc<Segment>) {
+    pub(crate) fn apply_part(&mut self, part: &Part, body_at: u64, segment: &Arc<Segment>) {
         match part {
             Part::Entries(span, _) | Part::Membership(span, _) => {
                 self.put(&Span { offset: body_at + span.offset, ..*span }, segment);
@@ -116,13 +116,13 @@ impl Extents {
     }
 
     /// Removes the extents in `segment`, after its entries have moved to another file.
-    pub(crate) fn forget(&mut self, segment: u64) {
+    pub(crate) fn remove_segment(&mut self, segment: u64) {
         self.by_first.retain(|extent| extent.segment.header.seq != segment);
         self.bytes = self.by_first.iter().map(|extent| u64::from(extent.bytes)).sum();
     }
 
     /// Prevents the newest extent from growing, because entries of another log follow it on disk.
-    pub(crate) const fn interrupt(&mut self) {
+    pub(crate) const fn end_extent(&mut self) {
         self.last_put = None;
     }
 
@@ -137,7 +137,7 @@ impl Extents {
 
     fn insert_range(&mut self, span: &Span, segment: &Arc<Segment>) {
         let Span { first, last, offset, bytes, record_bytes } = *span;
-        let is_whole = first > self.compacted;
+        let is_all_live = first > self.compacted;
         if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
             // Merge only adjacent spans: a reader could not distinguish a dead entry in between from the live entries.
             let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
@@ -145,7 +145,7 @@ impl Extents {
                 && offset >= newest.end();
             let fits = adjoins && offset + u64::from(bytes) - newest.offset <= EXTENT_BYTES_MAX;
             let follows = newest.last < first && newest.last.next() == first;
-            if fits && is_whole && newest.is_whole() && follows {
+            if fits && is_all_live && newest.is_all_live() && follows {
                 self.bytes += offset + u64::from(bytes) - newest.end();
                 newest.last = last;
                 newest.bytes = (offset + u64::from(bytes) - newest.offset) as u32;
@@ -155,7 +155,7 @@ impl Extents {
         }
         let first = first.max(self.compacted.next());
         let at = self.remove_range(first, last);
-        let record_bytes = if is_whole { record_bytes } else { 0 };
+        let record_bytes = if is_all_live { record_bytes } else { 0 };
         self.insert(at, Extent { first, last, segment: segment.clone(), offset, bytes, record_bytes });
     }
 

@@ -17,7 +17,7 @@ use crate::index::parts::Part;
 pub(crate) struct Log {
     /// See [`LogId::number`].
     number: u64,
-    pub(crate) outline: LogSummary,
+    pub(crate) summary: LogSummary,
     pub(crate) extents: Extents,
 }
 
@@ -79,7 +79,7 @@ impl Logs {
                 }
                 _ => &mut self.first,
             };
-            section.iter().for_each(|part| part.replay(&mut log.outline));
+            section.iter().for_each(|part| part.replay(&mut log.summary));
         }
     }
 
@@ -97,9 +97,9 @@ impl Logs {
             // A later batch may have removed the log.
             let Some(log) = self.get_mut(id) else { continue };
             if !adjoins {
-                log.extents.interrupt();
+                log.extents.end_extent();
             }
-            section.iter().for_each(|part| log.extents.take(part, body_at, segment));
+            section.iter().for_each(|part| log.extents.apply_part(part, body_at, segment));
         }
     }
 
@@ -113,9 +113,9 @@ impl Logs {
     }
 
     /// Removes the entries in `segment` from the index, after they have moved to another file.
-    pub(crate) fn forget(&mut self, segment: u64) {
-        self.first.extents.forget(segment);
-        self.others.values_mut().for_each(|log| log.extents.forget(segment));
+    pub(crate) fn remove_segment(&mut self, segment: u64) {
+        self.first.extents.remove_segment(segment);
+        self.others.values_mut().for_each(|log| log.extents.remove_segment(segment));
     }
 
     /// Returns the log `id`. Creates an empty log if the group has no log with that number.
@@ -140,22 +140,22 @@ impl Logs {
     }
 
     /// Returns the checkpoint that begins each segment: all state except entries, so that older segments can be removed.
-    pub(crate) fn head(&self) -> Vec<Section> {
-        let mut head = Vec::new();
+    pub(crate) fn checkpoint(&self) -> Vec<Section> {
+        let mut checkpoint = Vec::new();
         for (id, log) in self.iter() {
-            let section = Section { log_op: id.selection(), ops: repeated(&log.outline) };
+            let section = Section { log_op: id.selection(), ops: checkpoint_ops(&log.summary) };
             if section.log_op.is_some() || !section.ops.is_empty() {
-                head.push(section);
+                checkpoint.push(section);
             }
         }
         if mutated("file/removals-forgotten") {
-            return head;
+            return checkpoint;
         }
         if self.removals > 0 {
             let log_op = Some(LogOp::Remove { group: GroupId::ZERO, removals: self.removals });
-            head.push(Section { log_op, ops: Vec::new() });
+            checkpoint.push(Section { log_op, ops: Vec::new() });
         }
-        head
+        checkpoint
     }
 }
 
@@ -165,15 +165,15 @@ fn sections(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
 }
 
 /// Returns the operations that restore a log's hard state, snapshot mark, compaction point and watermark.
-fn repeated(outline: &LogSummary) -> Vec<Op> {
+fn checkpoint_ops(summary: &LogSummary) -> Vec<Op> {
     let mut ops = Vec::new();
-    ops.extend(outline.hard_state.clone().map(Op::HardState));
-    ops.extend(outline.snapshot.clone().map(Op::SnapshotMark));
-    if outline.compacted.0 > 0 {
-        ops.push(Op::Compact { upto: outline.compacted, generation: outline.compacted_generation });
+    ops.extend(summary.hard_state.clone().map(Op::HardState));
+    ops.extend(summary.snapshot.clone().map(Op::SnapshotMark));
+    if summary.compacted.0 > 0 {
+        ops.push(Op::Compact { upto: summary.compacted, generation: summary.compacted_generation });
     }
-    if outline.watermark.0 > 0 {
-        ops.push(Op::Watermark(outline.watermark));
+    if summary.watermark.0 > 0 {
+        ops.push(Op::Watermark(summary.watermark));
     }
     ops
 }

@@ -18,13 +18,13 @@ pub(crate) enum Part {
 
 impl Part {
     /// Applies the part to a log summary.
-    pub(crate) fn replay(&self, outline: &mut LogSummary) {
+    pub(crate) fn replay(&self, summary: &mut LogSummary) {
         match self {
             Self::Entries(Span { first, last, .. }, generation) => {
-                outline.put_run(Run { first: *first, last: *last, generation: *generation });
+                summary.put_run(Run { first: *first, last: *last, generation: *generation });
             }
-            Self::Membership(_, entry) => outline.put(entry),
-            Self::Other(op) => outline.replay(op),
+            Self::Membership(_, entry) => summary.put(entry),
+            Self::Other(op) => summary.replay(op),
             Self::Log(_) => {}
         }
     }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use consensus_api::{EntryKind, Index, StorageError};
 
 use crate::disk::Folder;
-use crate::format::operation::{LogId, LogOp, Placed};
+use crate::format::operation::{DecodedOp, LogId, LogOp};
 use crate::format::segment::{REMEDY, Segment};
 use crate::index::extents::Span;
 use crate::index::logs::Logs;
 use crate::index::parts::{self, Part};
-use crate::recovery::scan::{Scan, Stop, Tail};
+use crate::recovery::scan::{Scan, ScanError, Tail};
 
 /// Result of scanning a segment up to its end or its first invalid batch.
 #[allow(clippy::struct_excessive_bools, reason = "independent findings")]
@@ -29,7 +29,7 @@ pub(crate) struct Contents {
     /// Reason why the batch at `end` is invalid, if the scan tried to read that batch.
     pub(crate) problem: Option<String>,
     /// True if the batch at `end` cannot be decoded although all its checksums match.
-    pub(crate) is_whole: bool,
+    pub(crate) has_valid_checksums: bool,
     /// Lowest and highest index of the entries that can be identified in the invalid batch.
     salvaged: Option<(Index, Index)>,
     /// Highest durable file length that a valid batch records, in pages.
@@ -41,9 +41,9 @@ pub(crate) struct Contents {
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
     /// True if the last valid batches are an end marker.
-    pub(crate) is_marked: bool,
+    pub(crate) has_end_marker: bool,
     /// Bytes before `end` that no later batch confirms as durable. Only kept for the last segment.
-    pub(crate) doubtful: Vec<u8>,
+    pub(crate) unconfirmed: Vec<u8>,
 }
 
 impl Contents {
@@ -55,21 +55,21 @@ impl Contents {
     ) -> Result<Self, StorageError> {
         let mut scan = Scan::new(segment, folder)?;
         if next.is_none() {
-            scan.keep_doubtful()?;
+            scan.keep_unconfirmed()?;
         }
         let mut parts = Vec::new();
         let mut problem = None;
         while next.is_none_or(|next| scan.offset < next.header.prev_end) {
             let count = parts.len();
             let last = if let Some(Part::Entries(span, _)) = parts.last() { Some(*span) } else { None };
-            match scan.next(|op, offset, bytes| take_in(&mut parts, op, offset, bytes)) {
+            match scan.next(|op, offset, bytes| push_op(&mut parts, op, offset, bytes)) {
                 // Every batch begins in group 0.
                 Ok(()) if parts[count..].iter().any(|part| matches!(part, Part::Log(_))) => {
                     parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
                 }
                 Ok(()) => {}
-                Err(Stop::Failed(error)) => return Err(error),
-                Err(Stop::Bad(found)) => {
+                Err(ScanError::Failed(error)) => return Err(error),
+                Err(ScanError::InvalidBatch(found)) => {
                     // Roll back the parts that the invalid batch has added.
                     parts.truncate(count);
                     if let (Some(Part::Entries(span, _)), Some(last)) = (parts.last_mut(), last) {
@@ -88,14 +88,14 @@ impl Contents {
             expected: scan.expected,
             prev_checksum: scan.prev_checksum,
             salvaged: if problem.is_some() { scan.salvage()? } else { None },
-            is_whole: problem.is_some() && scan.is_whole()?,
+            has_valid_checksums: problem.is_some() && scan.has_valid_checksums()?,
             problem,
             file_pages: scan.file_pages,
             oldest_needed: scan.oldest_needed(),
             tail: if next.is_none() { scan.tail()? } else { Tail::blank(scan.expected) },
             is_closed: scan.is_closed,
-            is_marked: scan.is_marked,
-            doubtful: scan.take_doubtful(),
+            has_end_marker: scan.has_end_marker,
+            unconfirmed: scan.take_unconfirmed(),
         })
     }
 
@@ -121,11 +121,11 @@ impl Contents {
 }
 
 /// Adds a decoded operation with its file offset and length to `parts`.
-fn take_in(parts: &mut Vec<Part>, op: Placed<'_>, offset: u64, bytes: u32) {
+fn push_op(parts: &mut Vec<Part>, op: DecodedOp<'_>, offset: u64, bytes: u32) {
     let entries = match op {
-        Placed::Put(entries) => entries,
-        Placed::Other(op) => return parts.push(Part::Other(op)),
-        Placed::Log(op) => return parts.push(Part::Log(op)),
+        DecodedOp::Put(entries) => entries,
+        DecodedOp::Other(op) => return parts.push(Part::Other(op)),
+        DecodedOp::Log(op) => return parts.push(Part::Log(op)),
     };
     let (first, last, generation) = (entries.first().index, entries.last(), entries.first().generation);
     let span = Span { first, last, offset, bytes, record_bytes: entries.record_bytes() as u32 };

@@ -28,14 +28,14 @@ pub(crate) struct RecoveredLog {
     /// Numbers of the spares: preallocated segment files without content.
     pub(crate) spares: Vec<u64>,
     pub(crate) last: LastSegment,
-    pub(crate) notes: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Recovered state of the newest segment in use.
 pub(crate) struct LastSegment {
     pub(crate) segment: Arc<Segment>,
     /// Bytes before `end` that no later batch confirms as durable.
-    pub(crate) doubtful: Vec<u8>,
+    pub(crate) unconfirmed: Vec<u8>,
     /// Offset at which the valid batches end.
     pub(crate) end: u64,
     /// Durable length of the file in bytes.
@@ -72,18 +72,18 @@ pub(crate) fn recover(
 ) -> Result<RecoveredLog, StorageError> {
     let (segments, spares) = open_all(folder, store)?;
     let mut logs = Logs::default();
-    let mut notes = Vec::new();
+    let mut warnings = Vec::new();
     let mut end = None;
     let pairs: Vec<_> = segments.iter().zip(segments.iter().skip(1).map(Some).chain([None])).collect();
     for group in pairs.chunks(threads.max(1)) {
-        for ((segment, next), contents) in group.iter().zip(read_at_once(folder, group)) {
+        for ((segment, next), contents) in group.iter().zip(read_in_parallel(folder, group)) {
             let mut contents = contents?;
             progress(contents.file_bytes);
             contents.replay(segment, &mut logs);
-            let outline = &logs.first.outline;
+            let summary = &logs.first.summary;
             match next {
-                Some(next) => check_sealed(&contents, segment, next, outline)?,
-                None => end = Some(check_last(contents, segment, outline, &mut notes)?),
+                Some(next) => check_sealed(&contents, segment, next, summary)?,
+                None => end = Some(check_last(contents, segment, summary, &mut warnings)?),
             }
         }
     }
@@ -95,21 +95,21 @@ pub(crate) fn recover(
         for op in
             [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
         {
-            logs.first.outline.replay(&op);
+            logs.first.summary.replay(&op);
             logs.first.extents.replay(&op);
         }
     } else if first > needed {
         let problem = format!("it is missing, though segment {:016x} needs it", last.segment.header.seq);
         return Err(missing(folder, first - 1, &problem));
     }
-    Ok(RecoveredLog { logs, segments: segments.into(), spares, last, notes })
+    Ok(RecoveredLog { logs, segments: segments.into(), spares, last, warnings })
 }
 
 /// A segment and its successor, if any.
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
 /// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
-fn read_at_once(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
+fn read_in_parallel(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
     let read = |(segment, next): Pair<'_>| Contents::read(folder, segment, next.map(|next| &**next));
     let Some((last, others)) = group.split_last() else { return Vec::new() };
     thread::scope(|scope| {
@@ -196,29 +196,29 @@ fn check_sealed(
     contents: &Contents,
     segment: &Segment,
     next: &Segment,
-    outline: &LogSummary,
+    summary: &LogSummary,
 ) -> Result<(), StorageError> {
     let proof = format!("segment {:016x} was started after it", next.header.seq);
     if let Some(problem) = &contents.problem {
-        return Err(contents.damage(segment, problem, &proof, outline.last()));
+        return Err(contents.damage(segment, problem, &proof, summary.last()));
     }
     let follows = contents.end == next.header.prev_end
         && contents.expected == next.header.prev_last_batch.saturating_add(1);
     if follows {
         return Ok(());
     }
-    Err(contents.damage(segment, "the next segment does not follow this one", &proof, outline.last()))
+    Err(contents.damage(segment, "the next segment does not follow this one", &proof, summary.last()))
 }
 
 /// Decides whether the last segment ends cleanly, is torn, or is damaged.
 fn check_last(
     mut contents: Contents,
     segment: &Arc<Segment>,
-    outline: &LogSummary,
-    notes: &mut Vec<String>,
+    summary: &LogSummary,
+    warnings: &mut Vec<String>,
 ) -> Result<LastSegment, StorageError> {
     let problem = contents.problem.take().unwrap_or_default();
-    let damage = |found: &str, proof: &str| Err(contents.damage(segment, found, proof, outline.last()));
+    let damage = |found: &str, proof: &str| Err(contents.damage(segment, found, proof, summary.last()));
     let short = format!("the file is {} bytes long", contents.file_bytes);
     if contents.file_bytes < segment.header.prepared_bytes {
         let proof = format!("it was allocated with {} bytes", segment.header.prepared_bytes);
@@ -236,10 +236,10 @@ fn check_last(
     if let Some(proof) = proof {
         return damage(&problem, &format!("a later batch, at byte {proof}, confirms it"));
     }
-    if contents.is_whole {
-        return damage(&problem, WHOLE);
+    if contents.has_valid_checksums {
+        return damage(&problem, CHECKSUMS_MATCH);
     }
-    notes.extend(unfinished(&contents, segment, &problem, outline.last()));
+    warnings.extend(unclean_shutdown_warning(&contents, segment, &problem, summary.last()));
     Ok(LastSegment {
         segment: segment.clone(),
         end: contents.end,
@@ -250,15 +250,20 @@ fn check_last(
         next_batch: contents.tail.highest_seq.saturating_add(1),
         is_torn: contents.tail.is_torn,
         has_operations: contents.has_operations,
-        doubtful: contents.doubtful,
+        unconfirmed: contents.unconfirmed,
     })
 }
 
 /// Error text for an undecodable batch that must have been written completely. Quarantine matches on this text.
-pub(crate) const WHOLE: &str = "all its checksums are right, so it was not torn";
+pub(crate) const CHECKSUMS_MATCH: &str = "all its checksums are right, so it was not torn";
 
 /// Returns the warning for a log that was not closed cleanly, if a batch may have been lost or truncated.
-fn unfinished(contents: &Contents, segment: &Segment, problem: &str, last: Index) -> Option<String> {
+fn unclean_shutdown_warning(
+    contents: &Contents,
+    segment: &Segment,
+    problem: &str,
+    last: Index,
+) -> Option<String> {
     let Contents { end, expected, tail, .. } = contents;
     let path = segment.path.display();
     if tail.is_torn {
@@ -269,8 +274,8 @@ fn unfinished(contents: &Contents, segment: &Segment, problem: &str, last: Index
     }
     // After the end marker of a closed log, the file can only hold stale data. After an idle end marker, every acknowledged batch would
     // have left a trace. After any other batch, the disk may have lost an acknowledged batch.
-    let is_whole = contents.is_closed || (contents.is_marked && tail.is_blank);
-    (!is_whole).then(|| {
+    let is_clean = contents.is_closed || (contents.has_end_marker && tail.is_blank);
+    (!is_clean).then(|| {
         format!(
             "{path}: the node was not shut down cleanly; its log ends at entry {last}, byte {end}, without an end marker. \
              If batch {expected} was being written, it was never acknowledged, and is cut off"

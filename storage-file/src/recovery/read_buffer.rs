@@ -11,7 +11,7 @@ use crate::format::segment::Segment;
 pub(crate) const READ_BYTES: usize = 512 << 10;
 
 /// Sliding read buffer over a segment file.
-pub(crate) struct Window<'a> {
+pub(crate) struct ReadBuffer<'a> {
     segment: &'a Segment,
     file: Arc<dyn File>,
     file_bytes: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Window<'a> {
     filled: usize,
 }
 
-impl<'a> Window<'a> {
+impl<'a> ReadBuffer<'a> {
     pub(crate) fn new(segment: &'a Segment, folder: &dyn Folder) -> Result<Self, StorageError> {
         let opened = segment.file(folder).and_then(|file| Ok((file.size()?, file)));
         let (file_bytes, file) = opened.map_err(StorageError::io("cannot read", &segment.path))?;
@@ -36,8 +36,8 @@ impl<'a> Window<'a> {
 
     /// Returns `bytes` bytes at `offset`, or fewer at the end of the file. Seeking backwards rereads the file.
     pub(crate) fn at(&mut self, offset: u64, bytes: usize) -> Result<&[u8], StorageError> {
-        let there = self.file_bytes.saturating_sub(offset);
-        let wanted = usize::try_from(there).unwrap_or(usize::MAX).min(bytes);
+        let remaining = self.file_bytes.saturating_sub(offset);
+        let wanted = usize::try_from(remaining).unwrap_or(usize::MAX).min(bytes);
         if wanted == 0 {
             return Ok(&[]);
         }
@@ -59,15 +59,15 @@ impl<'a> Window<'a> {
             _ => 0,
         };
         (self.start, self.filled) = (offset, kept);
-        let there = usize::try_from(self.file_bytes - offset).unwrap_or(usize::MAX);
-        let room = READ_BYTES.max(wanted).min(there);
-        if self.buffer.len() < room {
-            self.buffer.resize(room, 0);
+        let remaining = usize::try_from(self.file_bytes - offset).unwrap_or(usize::MAX);
+        let capacity = READ_BYTES.max(wanted).min(remaining);
+        if self.buffer.len() < capacity {
+            self.buffer.resize(capacity, 0);
         }
-        let room = self.buffer.len().min(there);
-        let read = self.file.read_at(&mut self.buffer[kept..room], offset + kept as u64);
+        let capacity = self.buffer.len().min(remaining);
+        let read = self.file.read_at(&mut self.buffer[kept..capacity], offset + kept as u64);
         read.map_err(StorageError::io("cannot read", &self.segment.path))?;
-        self.filled = room;
+        self.filled = capacity;
         Ok(())
     }
 }

@@ -13,35 +13,35 @@ use consensus_api::{Index, StorageError};
 
 use crate::disk::Folder;
 use crate::format::batch::{self, ALIGNMENT, BatchHeader, HEADER_BYTES};
-use crate::format::operation::Placed;
+use crate::format::operation::DecodedOp;
 use crate::format::segment::{self, Segment, SegmentHeader};
-use crate::recovery::read_buffer::{READ_BYTES, Window};
+use crate::recovery::read_buffer::{READ_BYTES, ReadBuffer};
 
 /// Reason why a scan cannot advance.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum ScanError {
     /// No valid batch begins at the current offset. The text gives the reason.
-    Bad(String),
+    InvalidBatch(String),
     /// The file cannot be read.
     Failed(StorageError),
 }
 
-impl From<StorageError> for Stop {
+impl From<StorageError> for ScanError {
     fn from(error: StorageError) -> Self {
         Self::Failed(error)
     }
 }
 
-impl From<String> for Stop {
+impl From<String> for ScanError {
     fn from(problem: String) -> Self {
-        Self::Bad(problem)
+        Self::InvalidBatch(problem)
     }
 }
 
 /// Reads the batches of a segment in order.
 pub(crate) struct Scan<'a> {
     segment: &'a Segment,
-    window: Window<'a>,
+    buffer: ReadBuffer<'a>,
     /// Offset of the next batch.
     pub(crate) offset: u64,
     /// Number that the next batch must have.
@@ -49,21 +49,21 @@ pub(crate) struct Scan<'a> {
     /// Checksum of the last valid header.
     pub(crate) prev_checksum: u32,
     /// Number and end offset of each batch that no later batch confirms as durable.
-    unsettled: VecDeque<(u64, u64)>,
+    unconfirmed_batches: VecDeque<(u64, u64)>,
     /// Offset up to which later batches confirm the segment as durable.
-    settled: u64,
+    confirmed_end: u64,
     /// Bytes read from `confirmed_end` on, if the caller wants to rewrite them.
-    doubtful: Option<Vec<u8>>,
+    unconfirmed: Option<Vec<u8>>,
     /// Highest durable file length that a batch records, in pages.
     pub(crate) file_pages: u32,
     /// Latest nonzero [`BatchHeader::segments_needed`]. More recent than the value in the segment header.
-    reach: u32,
+    segments_needed: u32,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
     /// True if the last valid batches are an end marker.
-    pub(crate) is_marked: bool,
+    pub(crate) has_end_marker: bool,
     /// Number of consecutive batches without operations before `offset`.
-    empty: u64,
+    empty_batches: u64,
     /// Scratch buffer for operation headers.
     headers: Vec<u8>,
 }
@@ -73,50 +73,50 @@ impl<'a> Scan<'a> {
         let (expected, prev_checksum) = (segment.header.first_batch, segment.checksum);
         Ok(Self {
             segment,
-            window: Window::new(segment, folder)?,
+            buffer: ReadBuffer::new(segment, folder)?,
             offset: segment::HEADER_BYTES,
             expected,
             prev_checksum,
-            unsettled: VecDeque::new(),
-            settled: 0,
-            doubtful: None,
+            unconfirmed_batches: VecDeque::new(),
+            confirmed_end: 0,
+            unconfirmed: None,
             file_pages: 0,
-            reach: 0,
+            segments_needed: 0,
             is_closed: false,
             // Segment 1 has only a header and no predecessor, so it needs no end marker. Every other segment was written to.
-            is_marked: segment.header.seq == 1,
-            empty: 0,
+            has_end_marker: segment.header.seq == 1,
+            empty_batches: 0,
             headers: Vec::new(),
         })
     }
 
     /// Starts collecting the bytes that may not be durable. Call before the first batch is read.
-    pub(crate) fn keep_doubtful(&mut self) -> Result<(), StorageError> {
-        let page = self.window.at(0, segment::HEADER_BYTES as usize)?;
+    pub(crate) fn keep_unconfirmed(&mut self) -> Result<(), StorageError> {
+        let page = self.buffer.at(0, segment::HEADER_BYTES as usize)?;
         if SegmentHeader::decode(page) != Ok((self.segment.header, self.segment.checksum)) {
             return Err(segment::damaged(
                 self.segment.path.clone(),
                 "its header changes from one reading to the next",
             ));
         }
-        self.doubtful = Some(page.to_vec());
+        self.unconfirmed = Some(page.to_vec());
         Ok(())
     }
 
     /// Returns the collected bytes that may not be durable. They end at the current offset.
-    pub(crate) fn take_doubtful(&mut self) -> Vec<u8> {
-        self.doubtful.take().unwrap_or_default()
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<u8> {
+        self.unconfirmed.take().unwrap_or_default()
     }
 
     pub(crate) const fn file_bytes(&self) -> u64 {
-        self.window.file_bytes()
+        self.buffer.file_bytes()
     }
 
     /// Reads the next batch, and calls `each` with every operation, its file offset and its length. If the batch is invalid, the scan
     /// does not advance, and the caller must discard the operations passed to `each`.
-    pub(crate) fn next(&mut self, mut each: impl FnMut(Placed<'_>, u64, u32)) -> Result<(), Stop> {
+    pub(crate) fn next(&mut self, mut each: impl FnMut(DecodedOp<'_>, u64, u32)) -> Result<(), ScanError> {
         let (seed, offset) = (self.segment.seed, self.offset);
-        let at = self.window.at(offset, HEADER_BYTES)?;
+        let at = self.buffer.at(offset, HEADER_BYTES)?;
         let decoded = BatchHeader::decode(at, seed, offset);
         let (header, checksum) = decoded.ok_or_else(|| "there is no batch header here".to_owned())?;
         if !self.follows(&header) {
@@ -125,7 +125,7 @@ impl<'a> Scan<'a> {
             );
         }
         let bytes = HEADER_BYTES.saturating_add(header.body_bytes as usize);
-        let whole = self.window.at(offset, bytes)?;
+        let whole = self.buffer.at(offset, bytes)?;
         if whole.len() < bytes || !bytes.is_multiple_of(ALIGNMENT as usize) {
             return Err("the batch is cut short".to_owned().into());
         }
@@ -133,68 +133,70 @@ impl<'a> Scan<'a> {
         batch::decode_body(&header, &whole[HEADER_BYTES..], seed, &mut self.headers, |op, at, bytes| {
             each(op, body_at + at as u64, bytes as u32);
         })?;
-        if let Some(doubtful) = &mut self.doubtful {
-            doubtful.extend_from_slice(whole);
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.extend_from_slice(whole);
         }
         self.offset += bytes as u64;
         self.expected = self.expected.saturating_add(1);
         self.prev_checksum = checksum;
-        self.settle(&header);
+        self.record_batch(&header);
         Ok(())
     }
 
     /// Updates the scan state with the header of the valid batch that was just read.
-    fn settle(&mut self, header: &BatchHeader) {
-        let before = self.settled;
-        while let Some((_, end)) = self.unsettled.front().filter(|(seq, _)| *seq <= header.durable_seq) {
-            self.settled = *end;
-            self.unsettled.pop_front();
+    fn record_batch(&mut self, header: &BatchHeader) {
+        let before = self.confirmed_end;
+        while let Some((_, end)) =
+            self.unconfirmed_batches.front().filter(|(seq, _)| *seq <= header.durable_seq)
+        {
+            self.confirmed_end = *end;
+            self.unconfirmed_batches.pop_front();
         }
-        if let Some(doubtful) = &mut self.doubtful {
-            doubtful.drain(..(self.settled - before) as usize);
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.drain(..(self.confirmed_end - before) as usize);
         }
-        self.unsettled.push_back((header.seq, self.offset));
+        self.unconfirmed_batches.push_back((header.seq, self.offset));
         self.file_pages = self.file_pages.max(header.file_pages);
-        if header.reach > 0 {
-            self.reach = header.reach;
+        if header.segments_needed > 0 {
+            self.segments_needed = header.segments_needed;
         }
         self.is_closed = header.is_end;
-        self.empty = if header.op_count == 0 { self.empty + 1 } else { 0 };
+        self.empty_batches = if header.op_count == 0 { self.empty_batches + 1 } else { 0 };
         // A single empty batch only pads a sector. An end marker has 2.
-        self.is_marked = self.empty > 1;
+        self.has_end_marker = self.empty_batches > 1;
     }
 
     /// Returns the oldest segment that must exist, according to this segment.
     pub(crate) fn oldest_needed(&self) -> u64 {
         let SegmentHeader { seq, oldest_needed, .. } = self.segment.header;
-        let stated = self.reach.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
+        let stated = self.segments_needed.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
         stated.map_or(oldest_needed, |stated| stated.max(oldest_needed))
     }
 
     /// Returns header and body of the invalid batch at the current offset, if the header is valid and has the expected number.
-    fn bad_batch(&mut self) -> Result<Option<(BatchHeader, &[u8])>, StorageError> {
+    fn invalid_batch(&mut self) -> Result<Option<(BatchHeader, &[u8])>, StorageError> {
         let header =
-            BatchHeader::decode(self.window.at(self.offset, HEADER_BYTES)?, self.segment.seed, self.offset);
+            BatchHeader::decode(self.buffer.at(self.offset, HEADER_BYTES)?, self.segment.seed, self.offset);
         let Some((header, _)) = header.filter(|(header, _)| header.seq == self.expected) else {
             return Ok(None);
         };
-        let body = self.window.at(self.offset + HEADER_BYTES as u64, header.body_bytes as usize)?;
+        let body = self.buffer.at(self.offset + HEADER_BYTES as u64, header.body_bytes as usize)?;
         Ok(Some((header, body)))
     }
 
     /// Returns the lowest and highest index of the entries that can be identified in the invalid batch.
     pub(crate) fn salvage(&mut self) -> Result<Option<(Index, Index)>, StorageError> {
         let seed = self.segment.seed;
-        Ok(self.bad_batch()?.and_then(|(_, body)| batch::salvage_indices(body, seed)))
+        Ok(self.invalid_batch()?.and_then(|(_, body)| batch::salvage_indices(body, seed)))
     }
 
     /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a batch.
-    pub(crate) fn is_whole(&mut self) -> Result<bool, StorageError> {
+    pub(crate) fn has_valid_checksums(&mut self) -> Result<bool, StorageError> {
         let (seed, prev_checksum) = (self.segment.seed, self.prev_checksum);
-        Ok(self.bad_batch()?.is_some_and(|(header, body)| {
+        Ok(self.invalid_batch()?.is_some_and(|(header, body)| {
             header.prev_checksum == prev_checksum
                 && body.len() == header.body_bytes as usize
-                && batch::is_whole(&header, body, seed)
+                && batch::has_valid_checksums(&header, body, seed)
         }))
     }
 
@@ -209,20 +211,20 @@ impl<'a> Scan<'a> {
         let (seed, file_bytes, mut from) = (self.segment.seed, self.file_bytes(), self.offset);
         let beyond = self.expected.saturating_add(file_bytes / HEADER_BYTES as u64);
         while from < file_bytes {
-            let piece = self.window.at(from, READ_BYTES)?;
-            let is_end = from + piece.len() as u64 == file_bytes;
-            if piece.iter().all(|byte| *byte == 0) {
-                from += piece.len() as u64;
+            let chunk = self.buffer.at(from, READ_BYTES)?;
+            let is_end = from + chunk.len() as u64 == file_bytes;
+            if chunk.iter().all(|byte| *byte == 0) {
+                from += chunk.len() as u64;
                 continue;
             }
             tail.is_blank = false;
             // A header that begins near the end of this chunk is found with the next chunk.
-            let looked = if is_end { piece.len() } else { piece.len() - HEADER_BYTES };
+            let looked = if is_end { chunk.len() } else { chunk.len() - HEADER_BYTES };
             for at in (0..looked).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
                 // A number higher than the file could hold shows that the bytes only look like a header.
                 let Some((header, _)) =
-                    BatchHeader::decode(&piece[at..], seed, offset).filter(|(header, _)| header.seq < beyond)
+                    BatchHeader::decode(&chunk[at..], seed, offset).filter(|(header, _)| header.seq < beyond)
                 else {
                     continue;
                 };

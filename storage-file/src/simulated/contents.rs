@@ -66,12 +66,12 @@ impl Contents {
         }
         resize(&mut self.durable, len);
         // Keep all sectors, none, or each at random. Independent draws alone would make the 2 extremes too rare.
-        let mood = prng.roll() % 4;
+        let mode = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
             let start = sector * SECTOR_BYTES;
-            let survives = mood == 0 || (mood > 1 && prng.roll().is_multiple_of(2));
+            let survives = mode == 0 || (mode > 1 && prng.roll().is_multiple_of(2));
             if survives && start < len {
-                let last = if mood == 0 { versions.len() - 1 } else { prng.roll() as usize % versions.len() };
+                let last = if mode == 0 { versions.len() - 1 } else { prng.roll() as usize % versions.len() };
                 let version = &versions[last];
                 let end = len.min(start + version.len());
                 self.durable[start..end].copy_from_slice(&version[..end - start]);

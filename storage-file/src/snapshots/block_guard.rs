@@ -15,12 +15,12 @@ const STEP_BYTES: u64 = 16 << 20;
 
 /// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the file has no links left. Readers of the
 /// snapshot and an operator's hard links are therefore unaffected.
-pub(super) struct Blocks(File);
+pub(super) struct BlockGuard(File);
 
-impl Blocks {
+impl BlockGuard {
     /// Locks the file `path`. Returns `None` if the file is missing, is at most one step long, or is on a file system that gains nothing
     /// from steps.
-    pub(super) fn claim(path: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn acquire(path: &Path) -> io::Result<Option<Self>> {
         match fs::metadata(path) {
             Ok(found) if found.len() > STEP_BYTES && frees_in_place(path)? => {}
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
@@ -48,7 +48,7 @@ impl Blocks {
     }
 }
 
-impl Drop for Blocks {
+impl Drop for BlockGuard {
     fn drop(&mut self) {
         // On failure, the last guard frees the rest, or the kernel does when the file is closed.
         let _ = self.free();
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_snapshot_is_freed_once_it_has_neither_a_reader_nor_a_name() {
+    fn replaced_snapshot_without_readers_or_links_is_freed() {
         let folder = tempfile::tempdir().unwrap();
         let (folder, log) = (folder.path(), FileLog::open(folder.path()).unwrap());
         if !frees_in_place(folder).unwrap() {

@@ -7,11 +7,11 @@ use consensus_api::StorageError;
 use crate::disk::Folder;
 
 /// Name of the snapshot directory within the data directory.
-pub(crate) const FOLDER: &str = "snapshots";
+pub(crate) const DIRECTORY: &str = "snapshots";
 
 /// Lazily opened snapshot directory of one log.
 #[derive(Clone)]
-pub(crate) struct SnapshotFolder {
+pub(crate) struct SnapshotDirectory {
     /// The data directory.
     pub(crate) root: Arc<dyn Folder>,
     /// Name of the group's subdirectory, or `None` for group 0.
@@ -20,7 +20,7 @@ pub(crate) struct SnapshotFolder {
     opened: Arc<OnceLock<Arc<dyn Folder>>>,
 }
 
-impl SnapshotFolder {
+impl SnapshotDirectory {
     pub(crate) fn new(root: Arc<dyn Folder>, of_group: Option<String>) -> Self {
         Self { root, of_group, opened: Arc::default() }
     }
@@ -39,7 +39,7 @@ impl SnapshotFolder {
 
 /// Opens the snapshot directory of group 0, and creates it durably if it is missing.
 pub(super) fn folder(root: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError> {
-    within(root, FOLDER)
+    within(root, DIRECTORY)
 }
 
 fn within(parent: &dyn Folder, name: &str) -> Result<Arc<dyn Folder>, StorageError> {
@@ -52,13 +52,13 @@ mod tests {
     use crate::disk::RealFolder;
 
     #[test]
-    fn the_folder_of_a_group_is_opened_once_unless_somebody_removes_it() {
+    fn group_directory_is_cached_until_removed() {
         let root = tempfile::tempdir().unwrap();
-        let home =
-            SnapshotFolder::new(Arc::new(RealFolder::open(root.path()).unwrap()), Some("7".to_owned()));
-        let first = home.open().unwrap();
-        assert!(Arc::ptr_eq(&first, &home.clone().open().unwrap()));
+        let directory =
+            SnapshotDirectory::new(Arc::new(RealFolder::open(root.path()).unwrap()), Some("7".to_owned()));
+        let first = directory.open().unwrap();
+        assert!(Arc::ptr_eq(&first, &directory.clone().open().unwrap()));
         std::fs::remove_dir(first.path()).unwrap();
-        home.open().unwrap().create("file").unwrap();
+        directory.open().unwrap().create("file").unwrap();
     }
 }

@@ -70,8 +70,8 @@ impl UnfinishedFile {
         let checksum = checksum(0, FORMAT_VERSION.into(), &header[16..]);
         header[12..16].copy_from_slice(&checksum.to_le_bytes());
         let recycled = recycled.clone();
-        let file = recycled.with_room(|| folder.create(name))?;
-        recycled.with_room(|| file.write_at(&header, 0))?;
+        let file = recycled.retry_when_full(|| folder.create(name))?;
+        recycled.retry_when_full(|| file.write_at(&header, 0))?;
         let end = header.len() as u64;
         Ok(Self { file, recycled, salt, rest: Vec::new(), blocks: 0, end, synced: 0 })
     }
@@ -132,7 +132,7 @@ impl UnfinishedFile {
         block.put_u32_le(self.rest.len() as u32);
         block.put_u32_le(checksum(self.salt, self.blocks, &self.rest));
         block.append(&mut self.rest);
-        self.recycled.with_room(|| self.file.write_at(&block, self.end))?;
+        self.recycled.retry_when_full(|| self.file.write_at(&block, self.end))?;
         self.end += block.len() as u64;
         self.blocks += 1;
         if self.end - self.synced >= SYNC_BYTES {
@@ -153,7 +153,7 @@ impl UnfinishedFile {
         footer.put_u64_le(len);
         footer.put_u32_le(0);
         footer.put_u32_le(checksum(self.salt, u64::MAX, &footer));
-        self.recycled.with_room(|| self.file.write_at(&footer, self.end))?;
+        self.recycled.retry_when_full(|| self.file.write_at(&footer, self.end))?;
         if mutated("file/snapshot-not-synced") {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl UnfinishedFile {
     fn sync(&self) -> io::Result<()> {
         let synced = self.file.sync();
         if synced.as_ref().is_err_and(is_full) {
-            drop(self.recycled.give_back());
+            drop(self.recycled.delete_recycled());
         }
         synced
     }

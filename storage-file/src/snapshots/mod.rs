@@ -37,18 +37,18 @@ use crate::format::identity;
 use crate::format::segment::UNFINISHED;
 use crate::io_thread::IoThread;
 use crate::mutex::lock;
-use crate::snapshots::block_guard::Blocks;
+use crate::snapshots::block_guard::BlockGuard;
 use crate::snapshots::directory::folder;
-pub(crate) use crate::snapshots::directory::{FOLDER, SnapshotFolder};
+pub(crate) use crate::snapshots::directory::{DIRECTORY, SnapshotDirectory};
 use crate::snapshots::file::{FinishedFile, UnfinishedFile};
 use crate::write::recycled::Recycled;
 
 /// File name suffix of a snapshot that is being received from another node.
-const ARRIVING: &str = ".part";
+const PARTIAL: &str = ".part";
 
 /// The [`SnapshotStorage`] of a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
-    pub(crate) home: SnapshotFolder,
+    pub(crate) directory: SnapshotDirectory,
     pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Counter that gives temporary files unique names. Shared by all handles of a log.
@@ -61,10 +61,10 @@ impl FileSnapshots {
         &self,
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let home = self.home.clone();
-        let unfinished = self.io_thread.run(move || make(home.open()?)).await?;
+        let directory = self.directory.clone();
+        let unfinished = self.io_thread.run(move || make(directory.open()?)).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
-        let unfinished = Held::new(Mutex::new(unfinished), &self.io_thread);
+        let unfinished = DropOnIoThread::new(Mutex::new(unfinished), &self.io_thread);
         Ok(Box::new(FileSnapshotWriter { unfinished, len }))
     }
 }
@@ -72,7 +72,7 @@ impl FileSnapshots {
 impl fmt::Debug for FileSnapshots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FileSnapshots")
-            .field("path", &self.home.root.path().join(FOLDER))
+            .field("path", &self.directory.root.path().join(DIRECTORY))
             .finish_non_exhaustive()
     }
 }
@@ -92,28 +92,28 @@ fn finished(folder: &dyn Folder) -> io::Result<Vec<u64>> {
     Ok(indices)
 }
 
-fn name_arriving(delivery: &IncomingSnapshot) -> String {
-    let IncomingSnapshot { mark, store, len } = delivery;
-    format!("{:016x}.{:032x}.{len:016x}{ARRIVING}", mark.index.0, store.0)
+fn partial_name(incoming: &IncomingSnapshot) -> String {
+    let IncomingSnapshot { mark, store, len } = incoming;
+    format!("{:016x}.{:032x}.{len:016x}{PARTIAL}", mark.index.0, store.0)
 }
 
 /// Removes the partly received snapshots for which `is_kept` returns `false`.
-fn remove_arriving(folder: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
-    let names = folder.list()?.into_iter().filter(|name| name.ends_with(ARRIVING));
+fn remove_partial(folder: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
+    let names = folder.list()?.into_iter().filter(|name| name.ends_with(PARTIAL));
     names.filter(|name| !is_kept(name)).try_for_each(|name| folder.remove(&name))
 }
 
 /// Removes all finished snapshots but the newest, and partly received snapshots that are not newer. Open readers and writers are not
 /// affected.
-fn remove_overtaken(folder: &dyn Folder) -> io::Result<()> {
+fn remove_obsolete(folder: &dyn Folder) -> io::Result<()> {
     let mut indices = finished(folder)?;
     let Some(newest) = indices.pop().map(name) else { return Ok(()) };
     for older in indices.into_iter().map(name) {
         // Without the guard the kernel frees the whole file at once, which only delays the log.
-        let _blocks = Blocks::claim(&folder.path().join(&older));
+        let _guard = BlockGuard::acquire(&folder.path().join(&older));
         folder.remove(&older)?;
     }
-    remove_arriving(folder, |name| *name > *newest)
+    remove_partial(folder, |name| *name > *newest)
 }
 
 /// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes the finished snapshots durable.
@@ -129,16 +129,16 @@ pub(crate) fn remove_leftovers_in(folder: &dyn Folder) -> Result<(), StorageErro
         }
         // The newest snapshot must be durable before older snapshots are removed.
         folder.sync()?;
-        remove_overtaken(folder)?;
+        remove_obsolete(folder)?;
         // Keep only the newest partly received snapshot.
-        let arriving = folder.list()?.into_iter().filter(|name| name.ends_with(ARRIVING)).max();
-        remove_arriving(folder, |name| arriving.as_deref() == Some(name))
+        let newest_partial = folder.list()?.into_iter().filter(|name| name.ends_with(PARTIAL)).max();
+        remove_partial(folder, |name| newest_partial.as_deref() == Some(name))
     };
     remove().map_err(StorageError::io("cannot clean up", folder.path()))
 }
 
 /// Writes a copy of `IDENTITY` into the snapshot directory, so that a deleted log is detected.
-pub(crate) fn repeat_identity(
+pub(crate) fn copy_identity(
     parent: &dyn Folder,
     identity: &Identity,
     store: StoreId,
@@ -168,8 +168,8 @@ pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageEr
 
 /// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
 #[cfg(feature = "tool")]
-pub(crate) fn verify(home: &SnapshotFolder) -> Result<consensus_api::Index, StorageError> {
-    let Some(file) = newest_file(&*home.open()?)? else { return Ok(consensus_api::Index::ZERO) };
+pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<consensus_api::Index, StorageError> {
+    let Some(file) = newest_file(&*directory.open()?)? else { return Ok(consensus_api::Index::ZERO) };
     let mut read = 0;
     while read < file.len() {
         read += file.read_at(read, usize::MAX)?.len() as u64;
@@ -190,17 +190,17 @@ impl SnapshotStorage for FileSnapshots {
         .await
     }
 
-    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let name_new = name_arriving(delivery);
-        let (delivery, recycled) = (delivery.clone(), self.recycled.clone());
+    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        let name_new = partial_name(incoming);
+        let (incoming, recycled) = (incoming.clone(), self.recycled.clone());
         self.write(move |folder| {
-            let from_there = format!(".{:032x}.", delivery.store.0);
-            let (mark, len) = (delivery.mark, delivery.len);
+            let sender_tag = format!(".{:032x}.", incoming.store.0);
+            let (mark, len) = (incoming.mark, incoming.len);
             // If the partial file cannot be resumed or read, start over.
             let resumed =
                 UnfinishedFile::resume(&*folder, &name_new, &mark, len, &recycled).unwrap_or_default();
-            let is_kept = |name: &str| !name.contains(&from_there) || resumed.is_some() && *name == name_new;
-            let tidied = remove_arriving(&*folder, is_kept);
+            let is_kept = |name: &str| !name.contains(&sender_tag) || resumed.is_some() && *name == name_new;
+            let tidied = remove_partial(&*folder, is_kept);
             let file = tidied.and_then(|()| match resumed {
                 Some(file) => Ok(file),
                 None => UnfinishedFile::create(&*folder, &name_new, &mark, &recycled),
@@ -213,16 +213,17 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let home = self.home.clone();
+        let directory = self.directory.clone();
         let opened = self.io_thread.run(move || {
-            let folder = home.open()?;
+            let folder = directory.open()?;
             let Some(file) = newest_file(&*folder)? else { return Ok(None) };
             let path = folder.path().join(name(file.mark().index.0));
-            Ok(Some((file, Blocks::claim(&path).map_err(StorageError::io("cannot open", &path))?)))
+            Ok(Some((file, BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?)))
         });
         let opened = opened.await?;
-        Ok(opened
-            .map(|file| Box::new(FileSnapshotReader { file: Held::new(file, &self.io_thread) }) as Box<_>))
+        Ok(opened.map(|file| {
+            Box::new(FileSnapshotReader { file: DropOnIoThread::new(file, &self.io_thread) }) as Box<_>
+        }))
     }
 }
 
@@ -270,7 +271,7 @@ impl UnfinishedSnapshot {
             // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their bytes, and a peer that is receiving the
             // existing snapshot must not get bytes of the new snapshot.
             if !FinishedFile::open(&*self.folder, &name).is_ok_and(|first| *first.mark() == self.mark) {
-                self.recycled.with_room(|| self.folder.rename(&self.name_new, &name))?;
+                self.recycled.retry_when_full(|| self.folder.rename(&self.name_new, &name))?;
             }
             if mutated("file/snapshot-name-not-synced") {
                 return Ok(());
@@ -278,14 +279,14 @@ impl UnfinishedSnapshot {
             self.folder.sync()
         };
         finish().map_err(StorageError::io("cannot finish", &self.path))?;
-        if let Err(error) = remove_overtaken(&*self.folder) {
+        if let Err(error) = remove_obsolete(&*self.folder) {
             tracing::warn!(%error, "cannot remove an older snapshot; trying again later");
         }
         Ok(())
     }
 
     /// Returns whether the partial file is intact and newer than all finished snapshots.
-    fn is_wanted_yet(&self) -> bool {
+    fn is_still_needed(&self) -> bool {
         self.file.is_some() && self.newest().is_ok_and(|newest| newest < Some(self.mark.index.0))
     }
 
@@ -296,7 +297,7 @@ impl UnfinishedSnapshot {
 
 impl Drop for UnfinishedSnapshot {
     fn drop(&mut self) {
-        if !self.is_resumable || !self.is_wanted_yet() {
+        if !self.is_resumable || !self.is_still_needed() {
             // A finished file is already renamed. If the removal fails, the next start retries.
             drop(self.folder.remove(&self.name_new));
         }
@@ -304,19 +305,19 @@ impl Drop for UnfinishedSnapshot {
 }
 
 /// A value that is dropped on the I/O thread. Closing an unlinked file of many GB is slow, and would block the runtime.
-struct Held<T: Send + Sync + 'static> {
+struct DropOnIoThread<T: Send + Sync + 'static> {
     /// `None` only during `drop`.
     value: Option<Arc<T>>,
     io_thread: IoThread,
 }
 
-impl<T: Send + Sync + 'static> Held<T> {
+impl<T: Send + Sync + 'static> DropOnIoThread<T> {
     fn new(value: T, io_thread: &IoThread) -> Self {
         Self { value: Some(Arc::new(value)), io_thread: io_thread.clone() }
     }
 }
 
-impl<T: Send + Sync + 'static> Deref for Held<T> {
+impl<T: Send + Sync + 'static> Deref for DropOnIoThread<T> {
     type Target = Arc<T>;
 
     fn deref(&self) -> &Arc<T> {
@@ -324,7 +325,7 @@ impl<T: Send + Sync + 'static> Deref for Held<T> {
     }
 }
 
-impl<T: Send + Sync + 'static> Drop for Held<T> {
+impl<T: Send + Sync + 'static> Drop for DropOnIoThread<T> {
     fn drop(&mut self) {
         let value = self.value.take();
         self.io_thread.post(move || drop(value));
@@ -332,7 +333,7 @@ impl<T: Send + Sync + 'static> Drop for Held<T> {
 }
 
 struct FileSnapshotWriter {
-    unfinished: Held<Mutex<UnfinishedSnapshot>>,
+    unfinished: DropOnIoThread<Mutex<UnfinishedSnapshot>>,
     len: u64,
 }
 
@@ -360,7 +361,7 @@ impl SnapshotWriter for FileSnapshotWriter {
 
 struct FileSnapshotReader {
     /// The file, and the guard that keeps it from being truncated after a newer snapshot replaces it.
-    file: Held<(FinishedFile, Option<Blocks>)>,
+    file: DropOnIoThread<(FinishedFile, Option<BlockGuard>)>,
 }
 
 #[async_trait]

@@ -19,12 +19,12 @@ pub(crate) fn attach(
     resources: Resources,
     config: FileLogConfig,
     identity: &Identity,
-    takes_groups: bool,
+    allows_groups: bool,
 ) -> Result<(Writer, Recovered), StorageError> {
     let folder = resources.folder.clone();
     let Validated { store, is_substitute, recovery } = validation::validate(&*folder, identity, config)?;
-    let RecoveredLog { logs, segments, spares, last, notes } = recovery;
-    if logs.is_shared() && !takes_groups {
+    let RecoveredLog { logs, segments, spares, last, warnings } = recovery;
+    if logs.is_shared() && !allows_groups {
         let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
         let remedy = "open it with SharedFileLog, and start a Host on it";
         return Err(StorageError::Foreign {
@@ -35,13 +35,13 @@ pub(crate) fn attach(
             remedy,
         });
     }
-    settle(&*folder, &last)?;
+    resync_tail(&*folder, &last)?;
     let ready = spares.first().map(|seq| spare::adopt(&*folder, *seq, resources.segment_bytes));
     let ready = ready.transpose()?.flatten();
     validation::remove_leftovers(&*folder, &spares[usize::from(ready.is_some())..])?;
     snapshots::remove_leftovers(&*folder)?;
-    snapshots::repeat_identity(&*folder, identity, store, is_substitute)?;
-    let recovered = Recovered { store, outline: logs.first.outline.clone(), is_substitute, notes };
+    snapshots::copy_identity(&*folder, identity, store, is_substitute)?;
+    let recovered = Recovered { store, outline: logs.first.summary.clone(), is_substitute, notes: warnings };
     *resources.shared.logs() = logs;
     let writer = Writer::start(resources, Found { store, segments, last, spare: ready })?;
     Ok((writer, recovered))
@@ -51,13 +51,13 @@ pub(crate) fn attach(
 ///
 /// A killed process leaves bytes that are readable but not durable. A sync alone is not enough: after a failed sync the kernel may
 /// consider the pages clean.
-fn settle(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
-    let LastSegment { segment, doubtful, end, .. } = last;
-    let settle = || {
+fn resync_tail(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
+    let LastSegment { segment, unconfirmed, end, .. } = last;
+    let resync_tail = || {
         let file = segment.file(folder)?;
-        file.write_at(doubtful, end - doubtful.len() as u64)?;
+        file.write_at(unconfirmed, end - unconfirmed.len() as u64)?;
         file.sync()?;
         folder.sync()
     };
-    settle().map_err(StorageError::io("cannot sync", &segment.path))
+    resync_tail().map_err(StorageError::io("cannot sync", &segment.path))
 }

@@ -56,7 +56,7 @@ pub(crate) fn truncate_log(
         // Keep the copy made by an interrupted attempt: the copy is complete, but the segment may be zeroed already.
         let copy = format!("{offset}.{}", name_aside(name, store));
         if !folder.list()?.contains(&copy) {
-            segment::write_whole(folder, &copy, &bytes)?;
+            segment::write_atomically(folder, &copy, &bytes)?;
         }
         let kept = bytes.len().min(offset as usize);
         bytes[kept..].fill(0);

@@ -10,7 +10,7 @@ use crate::format::identity;
 use crate::format::operation;
 use crate::format::segment::{self, REMEDY, Segment, UNFINISHED};
 use crate::reader;
-use crate::recovery::read_buffer::Window;
+use crate::recovery::read_buffer::ReadBuffer;
 use crate::recovery::{self, RecoveredLog};
 use crate::snapshots;
 use crate::write::writer;
@@ -30,57 +30,57 @@ pub(crate) fn validate(
     identity: &Identity,
     config: FileLogConfig,
 ) -> Result<Validated, StorageError> {
-    let mut refusal = match find(folder, identity, config, None) {
-        Err(refusal) if is_of_contents(&refusal) => refusal,
+    let mut error = match recover_or_create(folder, identity, config, None) {
+        Err(error) if is_recoverable(&error) => error,
         found => return found,
     };
     let store = store_of(folder)?;
     match (config.confirmed, store) {
-        (RecoveryMode::Quarantine, _) if is_lost(&refusal) => {
+        (RecoveryMode::Quarantine, _) if is_lost(&error) => {
             let refused = store.unwrap_or_default();
             set_aside::whole_log(folder, refused)?;
             // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
             create(folder, identity, true)?;
-            let mut found = find(folder, identity, config, None)?;
-            let refusal = refusal.to_string();
-            let cause = refusal.split(REMEDY).next().unwrap_or_default();
+            let mut found = recover_or_create(folder, identity, config, None)?;
+            let error = error.to_string();
+            let cause = error.split(REMEDY).next().unwrap_or_default();
             let cause = cause.trim_end_matches("; ").trim_end_matches(". Nothing was changed");
-            let note =
+            let warning =
                 format!("store {refused} was set aside, because {cause}; {} takes its place", found.store);
-            found.recovery.notes.push(note);
+            found.recovery.warnings.push(warning);
             Ok(found)
         }
-        (mode, Some(named)) if mode.truncates(named) => {
+        (mode, Some(named_store)) if mode.truncates(named_store) => {
             let newest = snapshots::newest(folder)?;
             // The loop ends, because each truncation removes segments or shortens a segment.
-            while let StorageError::Corrupt { file, offset, .. } = &refusal {
-                let is_cut = set_aside::truncate_log(folder, file, *offset, named)?;
-                match find(folder, identity, config, newest.as_ref()) {
-                    Err(_) if !is_cut => break,
-                    Err(next) => refusal = next,
+            while let StorageError::Corrupt { file, offset, .. } = &error {
+                let is_truncated = set_aside::truncate_log(folder, file, *offset, named_store)?;
+                match recover_or_create(folder, identity, config, newest.as_ref()) {
+                    Err(_) if !is_truncated => break,
+                    Err(next) => error = next,
                     Ok(mut found) => {
-                        let note = format!("UNSAFE: acknowledged data was cut off, as requested: {refusal}");
-                        found.recovery.notes.push(note);
+                        let warning = format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
+                        found.recovery.warnings.push(warning);
                         return Ok(found);
                     }
                 }
             }
-            Err(refusal)
+            Err(error)
         }
-        _ => Err(segment::with_store_id(refusal, store)),
+        _ => Err(segment::with_store_id(error, store)),
     }
 }
 
 /// Returns whether `error` reports damaged data or a copied directory, the errors to which a recovery mode may apply.
-fn is_of_contents(refusal: &StorageError) -> bool {
-    matches!(refusal, StorageError::Corrupt { .. } | StorageError::Foreign { field: copy_guard::FIELD, .. })
+fn is_recoverable(error: &StorageError) -> bool {
+    matches!(error, StorageError::Corrupt { .. } | StorageError::Foreign { field: copy_guard::FIELD, .. })
 }
 
 /// Returns whether `error` reports permanent data loss. Otherwise another version or setting can still read the log. If all nodes of a
 /// cluster quarantined such a log, no node could replicate it again.
-fn is_lost(refusal: &StorageError) -> bool {
-    let StorageError::Corrupt { problem, .. } = refusal else { return false };
-    !problem.contains(operation::NEWER) && !problem.contains(recovery::WHOLE)
+fn is_lost(error: &StorageError) -> bool {
+    let StorageError::Corrupt { problem, .. } = error else { return false };
+    !problem.contains(operation::NEWER) && !problem.contains(recovery::CHECKSUMS_MATCH)
 }
 
 /// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
@@ -94,15 +94,15 @@ pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageEr
 }
 
 /// Recovers the log, or creates a log if there is none. After an unsafe truncation, the snapshot `newest` may replace missing segments.
-fn find(
+fn recover_or_create(
     folder: &dyn Folder,
     identity: &Identity,
     config: FileLogConfig,
     newest: Option<&SnapshotMark>,
 ) -> Result<Validated, StorageError> {
     let (store, is_substitute) =
-        if is_there(folder)? { identity::check(folder, identity)? } else { create(folder, identity, false)? };
-    copy_guard::check(folder, store, config.takes_copies())?;
+        if exists(folder)? { identity::check(folder, identity)? } else { create(folder, identity, false)? };
+    copy_guard::check(folder, store, config.accepts_copies())?;
     // Simulation needs a deterministic I/O order.
     let threads = if config.inline { 1 } else { recovery::threads() };
     let recovery = recovery::recover(folder, store, threads, newest, &mut |_| ())?;
@@ -111,7 +111,7 @@ fn find(
         recovery
             .logs
             .iter()
-            .try_for_each(|(_, log)| reader::read_through(folder, &log.extents, |_| Ok(())))?;
+            .try_for_each(|(_, log)| reader::read_all_entries(folder, &log.extents, |_| Ok(())))?;
     }
     Ok(Validated { store, is_substitute, recovery })
 }
@@ -133,7 +133,7 @@ fn create(
 }
 
 /// Returns whether `folder` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
-pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
+pub(crate) fn exists(folder: &dyn Folder) -> Result<bool, StorageError> {
     let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
     if names.iter().any(|name| name == identity::FILE) {
         return Ok(true);
@@ -156,7 +156,7 @@ pub(crate) fn is_there(folder: &dyn Folder) -> Result<bool, StorageError> {
 /// Returns whether segment 1 is longer than its header.
 fn holds_batches(folder: &dyn Folder) -> Result<bool, StorageError> {
     let Some(segment) = Segment::open(folder, 1)? else { return Ok(false) };
-    Ok(Window::new(&segment, folder)?.file_bytes() > segment::HEADER_BYTES)
+    Ok(ReadBuffer::new(&segment, folder)?.file_bytes() > segment::HEADER_BYTES)
 }
 
 /// Removes temporary files and the spares with the given segment numbers.

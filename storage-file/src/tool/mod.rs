@@ -71,7 +71,7 @@ impl Command {
     }
 
     /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of printing it.
-    pub fn run_with(&self, complain: impl FnOnce(&StartError)) -> ExitCode {
+    pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
         let ended = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
             Self::Inspect { folder, batches, records, group, json } => {
@@ -81,9 +81,9 @@ impl Command {
         };
         match ended {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) if is_reader_gone(&error) => ExitCode::from(READER_GONE),
+            Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE_EXIT_CODE),
             Err(error) => {
-                complain(&error);
+                report_error(&error);
                 ExitCode::from(if is_refusal(&error) { 1 } else { 2 })
             }
         }
@@ -91,10 +91,10 @@ impl Command {
 }
 
 /// Exit code of a process killed by SIGPIPE, as most programs are when their output pipe is closed.
-const READER_GONE: u8 = 128 + 13;
+const BROKEN_PIPE_EXIT_CODE: u8 = 128 + 13;
 
 /// Returns whether the output pipe was closed, for example by `head`.
-fn is_reader_gone(error: &StartError) -> bool {
+fn is_broken_pipe(error: &StartError) -> bool {
     matches!(
         error,
         StartError::Storage(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe
@@ -117,8 +117,8 @@ fn bar(len: u64, style: &str) -> ProgressBar {
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-const OF_BYTES: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
-const OF_ENTRIES: &str = "{bar:40} {pos} of {len} entries, {eta} left";
+const BYTES_TEMPLATE: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+const ENTRIES_TEMPLATE: &str = "{bar:40} {pos} of {len} entries, {eta} left";
 
 /// Creates a progress bar for a command that prints lines. The bar is hidden if the lines go to the terminal.
 fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
@@ -127,7 +127,7 @@ fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
 
 /// Verifies the whole log, with a progress bar.
 fn read(log: &Inspection) -> Result<Verdict, StartError> {
-    let bar = bar(log.bytes()?, OF_BYTES);
+    let bar = bar(log.bytes()?, BYTES_TEMPLATE);
     let verdict = log.verify(|bytes| bar.inc(bytes));
     bar.finish_and_clear();
     verdict
@@ -138,11 +138,11 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
     let verdict = read(&log)?;
     // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
-    read_entries(&log, &verdict, groups, &bar(verdict.entries, OF_ENTRIES), |_| Ok(()))?;
-    let told = print(&report::verdict(&verdict, json));
+    read_entries(&log, &verdict, groups, &bar(verdict.entries, ENTRIES_TEMPLATE), |_| Ok(()))?;
+    let printed = print(&report::verdict(&verdict, json));
     match verdict.copied {
-        Some(refusal) if !is_copy => Err(refusal.into()),
-        _ => Ok(told?),
+        Some(error) if !is_copy => Err(error.into()),
+        _ => Ok(printed?),
     }
 }
 
@@ -154,7 +154,7 @@ fn inspect(
     json: bool,
 ) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
-    let bar = bar_beside_lines(log.bytes()?, OF_BYTES);
+    let bar = bar_beside_lines(log.bytes()?, BYTES_TEMPLATE);
     log.walk_group(group, batches, |part| match part {
         Part::Segment(segment) => print(&report::segment(&segment, json)),
         Part::Batch(batch) => {
@@ -167,15 +167,15 @@ fn inspect(
     })?;
     bar.finish_and_clear();
     // Verify the log, which also reports where and why a damaged log ends.
-    let is_there = read(&log)?.groups().any(|(found, ..)| found == group);
-    if is_there { Ok(()) } else { Err(NO_GROUP.into()) }
+    let exists = read(&log)?.groups().any(|(found, ..)| found == group);
+    if exists { Ok(()) } else { Err(NO_GROUP.into()) }
 }
 
 fn export(folder: &Path, group: GroupId) -> Result<(), StartError> {
     let log = Inspection::open(folder)?;
     let verdict = read(&log)?;
-    let (.., outline) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
-    let bar = bar_beside_lines(entries_in(outline), OF_ENTRIES);
+    let (.., summary) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
+    let bar = bar_beside_lines(entries_in(summary), ENTRIES_TEMPLATE);
     read_entries(&log, &verdict, [group], &bar, |entry| print(&report::entry(entry)))
 }
 

@@ -6,13 +6,13 @@ use serde_json::json;
 use crate::inspect::{BatchSummary, SegmentSummary, Verdict, entries_in};
 
 pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
-    let (outline, store) = (&found.outline, found.store);
+    let (summary, store) = (&found.outline, found.store);
     let groups = found.groups().filter(|(group, ..)| *group != GroupId::ZERO);
     if json {
-        let groups = groups.map(|(group, store, outline)| {
+        let groups = groups.map(|(group, store, summary)| {
             json!({
-                "group": group.0, "store": store.to_string(), "entries": entries_in(outline), "last": outline.last().0,
-                "compacted": outline.compacted.0,
+                "group": group.0, "store": store.to_string(), "entries": entries_in(summary), "last": summary.last().0,
+                "compacted": summary.compacted.0,
             })
         });
         return json!({
@@ -22,11 +22,11 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "store": store.to_string(),
             "segments": found.segments,
             "entries": found.entries,
-            "first": outline.runs().first().map(|run| run.first.0),
-            "last": outline.last().0,
-            "compacted": outline.compacted.0,
-            "snapshot": outline.snapshot.as_ref().map(|mark| mark.index.0),
-            "watermark": outline.watermark.0,
+            "first": summary.runs().first().map(|run| run.first.0),
+            "last": summary.last().0,
+            "compacted": summary.compacted.0,
+            "snapshot": summary.snapshot.as_ref().map(|mark| mark.index.0),
+            "watermark": summary.watermark.0,
             "notes": found.notes,
             "groups": groups.collect::<Vec<_>>(),
         })
@@ -40,12 +40,12 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             ""
         },
         found.segments,
-        entries_in(outline),
-        outline.last(),
-        outline.compacted
+        entries_in(summary),
+        summary.last(),
+        summary.compacted
     );
-    text.extend(groups.map(|(group, store, outline)| {
-        let (entries, last, compacted) = (entries_in(outline), outline.last(), outline.compacted);
+    text.extend(groups.map(|(group, store, summary)| {
+        let (entries, last, compacted) = (entries_in(summary), summary.last(), summary.compacted);
         format!("\ngroup {group}: store {store}, {entries} entries up to {last}, compacted up to {compacted}")
     }));
     if found.is_torn {
@@ -53,9 +53,9 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "\na batch at its end was being written; it was never acknowledged, and is not part of the log",
         );
     }
-    for note in &found.notes {
+    for warning in &found.notes {
         text.push_str("\nthe next start will report: ");
-        text.push_str(note);
+        text.push_str(warning);
     }
     text
 }

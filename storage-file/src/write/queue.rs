@@ -13,41 +13,41 @@ use crate::write::write_group::WriteGroup;
 /// Approximate maximum size of a write group in bytes. Further batches go into the next group.
 const GROUP_BYTES: usize = 4 << 20;
 /// Number of empty write groups kept for reuse: one group is written while another is filled.
-const SPARES: usize = 2;
+const FREE_GROUPS_MAX: usize = 2;
 
 /// Queue of [`WriteGroup`]s. Submitting threads fill the groups, and the writer drains them. Buffers are reused, so a batch needs no
 /// allocation.
 #[derive(Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
-    news: Condvar,
+    condvar: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     /// Queued groups, oldest first. The last group is being filled.
     groups: VecDeque<WriteGroup>,
-    spares: Vec<WriteGroup>,
+    free_groups: Vec<WriteGroup>,
     has_ended: bool,
-    sleeper: Sleeper,
+    writer: WriterState,
 }
 
 /// Sleep state of the writer thread.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum Sleeper {
+enum WriterState {
     #[default]
-    Nobody,
+    Awake,
     /// Sleeping until a deadline or a notification.
-    Timed,
+    SleepingUntilDeadline,
     /// Sleeping until a notification.
-    Patient,
+    Sleeping,
     /// Notified to recompute its deadline.
-    Roused,
+    Woken,
 }
 
 /// Reason why [`Queue::wait`] returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum News {
+pub(crate) enum WakeReason {
     Batches,
     /// The deadline passed without a batch, or must be recomputed.
     Deadline,
@@ -60,7 +60,7 @@ impl Queue {
     pub(crate) fn push(&self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let mut state = lock(&self.state);
         if state.groups.back().is_none_or(|last| last.bytes().len() >= GROUP_BYTES) {
-            let empty = state.spares.pop().unwrap_or_default();
+            let empty = state.free_groups.pop().unwrap_or_default();
             state.groups.push_back(empty);
         }
         if let Some(last) = state.groups.back_mut() {
@@ -70,8 +70,8 @@ impl Queue {
 
     /// Wakes the writer thread, if it is sleeping, to write the queued batches.
     pub(crate) fn wake_for_batches(&self) {
-        if lock(&self.state).sleeper != Sleeper::Nobody {
-            self.news.notify_one();
+        if lock(&self.state).writer != WriterState::Awake {
+            self.condvar.notify_one();
         }
     }
 
@@ -79,17 +79,17 @@ impl Queue {
     /// batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
-        if state.sleeper == Sleeper::Patient {
-            state.sleeper = Sleeper::Roused;
+        if state.writer == WriterState::Sleeping {
+            state.writer = WriterState::Woken;
             drop(state);
-            self.news.notify_one();
+            self.condvar.notify_one();
         }
     }
 
     /// Signals the writer thread to close the log and exit.
     pub(crate) fn end(&self) {
         lock(&self.state).has_ended = true;
-        self.news.notify_one();
+        self.condvar.notify_one();
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -106,8 +106,8 @@ impl Queue {
         if !group.batches().is_empty() {
             let mut done = std::mem::take(group);
             done.clear();
-            if state.spares.len() < SPARES {
-                state.spares.push(done);
+            if state.free_groups.len() < FREE_GROUPS_MAX {
+                state.free_groups.push(done);
             }
         }
         let Some(next) = state.groups.pop_front() else { return false };
@@ -116,27 +116,30 @@ impl Queue {
     }
 
     /// Sleeps until there is work or `timeout` expires. Queued batches end the sleep only if `wants_batches` is set.
-    pub(crate) fn wait(&self, patience: Option<Duration>, wants_batches: bool) -> News {
-        let until = patience.map(|patience| Instant::now() + patience);
+    pub(crate) fn wait(&self, timeout: Option<Duration>, wants_batches: bool) -> WakeReason {
+        let until = timeout.map(|timeout| Instant::now() + timeout);
         let mut state = lock(&self.state);
         loop {
             if wants_batches && !state.groups.is_empty() {
-                return News::Batches;
+                return WakeReason::Batches;
             }
             if state.has_ended {
-                return News::End;
+                return WakeReason::End;
             }
-            state.sleeper = if until.is_some() { Sleeper::Timed } else { Sleeper::Patient };
+            state.writer =
+                if until.is_some() { WriterState::SleepingUntilDeadline } else { WriterState::Sleeping };
             state = match until.map(|until| until.saturating_duration_since(Instant::now())) {
                 Some(Duration::ZERO) => {
-                    state.sleeper = Sleeper::Nobody;
-                    return News::Deadline;
+                    state.writer = WriterState::Awake;
+                    return WakeReason::Deadline;
                 }
-                Some(left) => self.news.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0,
-                None => self.news.wait(state).unwrap_or_else(PoisonError::into_inner),
+                Some(left) => {
+                    self.condvar.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+                None => self.condvar.wait(state).unwrap_or_else(PoisonError::into_inner),
             };
-            if std::mem::take(&mut state.sleeper) == Sleeper::Roused {
-                return News::Deadline;
+            if std::mem::take(&mut state.writer) == WriterState::Woken {
+                return WakeReason::Deadline;
             }
         }
     }

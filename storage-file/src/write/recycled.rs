@@ -10,7 +10,7 @@ use crate::format::segment::{self, UNFINISHED};
 use crate::mutex::lock;
 
 /// Maximum number of recycled files for a log with a single group.
-pub(crate) const KEPT_MAX: u64 = 4;
+pub(crate) const RECYCLED_MAX: u64 = 4;
 
 /// Pool of recycled segment files. The next start deletes all of them.
 pub(crate) struct Recycled {
@@ -59,7 +59,7 @@ impl Recycled {
     }
 
     /// Deletes the oldest recycled file durably, to free its space. Returns `false` if the pool is empty.
-    pub(crate) fn give_back(&self) -> io::Result<bool> {
+    pub(crate) fn delete_recycled(&self) -> io::Result<bool> {
         let Some(name) = lock(&self.names).pop_front() else { return Ok(false) };
         let gone = self.folder.remove(&name);
         if gone.is_err() {
@@ -71,10 +71,11 @@ impl Recycled {
     /// Runs `attempt`. While it fails on a full disk, deletes one recycled file and retries.
     ///
     /// Must not wrap a sync: after a failed sync the state of the disk is unknown, and a successful retry proves nothing.
-    pub(crate) fn with_room<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn retry_when_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {
-                Err(error) if is_full(&error) && self.give_back().is_ok_and(|is_given| is_given) => {}
+                Err(error)
+                    if is_full(&error) && self.delete_recycled().is_ok_and(|is_deleted| is_deleted) => {}
                 done => return done,
             }
         }

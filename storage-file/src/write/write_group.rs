@@ -57,10 +57,10 @@ impl WriteGroup {
             let mut ops = batch.ops();
             while !ops.is_empty() {
                 let at = self.bytes.len();
-                let (together, behind) = ops.split_at(body.push(ops, seed, &mut self.bytes));
+                let (together, following) = ops.split_at(body.push(ops, seed, &mut self.bytes));
                 let (offset, bytes) = (at - start - HEADER_BYTES, self.bytes.len() - at);
                 parts::push(&mut self.parts, first_part, together, offset as u64, bytes);
-                ops = behind;
+                ops = following;
             }
         }
         let (end, end_of_parts) = (self.bytes.len(), self.parts.len());
@@ -68,15 +68,15 @@ impl WriteGroup {
     }
 
     /// Writes the header of the batch `number` once its position is known. Returns the header's checksum.
-    pub(crate) fn seal(&mut self, number: usize, position: &BatchPosition) -> u32 {
+    pub(crate) fn write_header(&mut self, number: usize, position: &BatchPosition) -> u32 {
         let batch = &mut self.batches[number];
         let bytes = &mut self.bytes[batch.start..batch.end];
         if batch.seed != position.seed {
             // The log has rotated to another segment since the batch was encoded.
-            batch.body = Body::seed_again(&mut bytes[HEADER_BYTES..], position.seed);
+            batch.body = Body::reseed(&mut bytes[HEADER_BYTES..], position.seed);
             batch.seed = position.seed;
         }
-        batch.body.seal(bytes, position)
+        batch.body.write_header(bytes, position)
     }
 
     /// Appends a batch without operations, padded with `zeros` zeros. Returns the header's checksum.

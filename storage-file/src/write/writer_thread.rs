@@ -11,16 +11,16 @@ use tracing::Span;
 use crate::io_thread::guard;
 use crate::mutex::lock;
 use crate::shared::Shared;
-use crate::write::queue::{News, Queue};
-use crate::write::writer::{Mark, Writer};
+use crate::write::queue::{Queue, WakeReason};
+use crate::write::writer::{EndMarker, Writer};
 
 /// Time without batches after which the log counts as idle and writes an end marker.
-const IDLE: Duration = Duration::from_millis(20);
+const IDLE_AFTER: Duration = Duration::from_millis(20);
 /// Retry interval on a full disk.
-const FULL: Duration = Duration::from_millis(100);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which groups are asked for a snapshot again on a full disk. A group may not have been running, or its snapshot may have
 /// failed.
-const PLAN_AGAIN: Duration = Duration::from_secs(1);
+const REPLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Owner of the [`Writer`] and, except in inline mode, of the thread that runs it.
 pub(crate) struct WriterThread {
@@ -53,18 +53,18 @@ impl WriterThread {
         shared: &Arc<Shared>,
     ) -> Result<Self, StorageError> {
         let path = writer.folder().to_owned();
-        let mut drive = Self::inline(writer, queue, shared);
-        let cell = drive.cell.clone();
+        let mut this = Self::inline(writer, queue, shared);
+        let cell = this.cell.clone();
         let span = Span::current();
         let run = move || {
-            let _of_the_node = span.entered();
-            let ends = FailsWhenDropped(cell.shared.clone());
+            let _entered = span.entered();
+            let ends = FailOnDrop(cell.shared.clone());
             cell.serve();
             drop(ends);
         };
         let started = thread::Builder::new().name("quorate-log".to_owned()).spawn(run);
-        drive.thread = Some(started.map_err(StorageError::io("cannot start a thread for", path))?);
-        Ok(drive)
+        this.thread = Some(started.map_err(StorageError::io("cannot start a thread for", path))?);
+        Ok(this)
     }
 
     /// Returns whether batches are written only when [`write`](Self::write) is called.
@@ -77,22 +77,22 @@ impl WriterThread {
         self.cell.work(|cell, writer| {
             let has_work = !writer.group().is_done() || !cell.queue.is_empty();
             if has_work && writer.is_full() {
-                writer.request_room();
+                writer.request_whole_spare();
             }
-            writer.catch_up()?;
+            writer.retry_pending_write()?;
             cell.write(writer)
         });
     }
 
     /// Writes the queued batches on the calling thread, and wakes the writer thread only if it must schedule the end marker.
-    pub(crate) fn write_beside_thread(&self) {
+    pub(crate) fn write_on_caller(&self) {
         self.write();
         self.cell.queue.wake_for_deadline();
     }
 
     /// Sleeps for the retry interval of a full disk.
-    pub(crate) fn wait_for_room() {
-        thread::sleep(FULL);
+    pub(crate) fn wait_for_space() {
+        thread::sleep(FULL_DISK_RETRY_INTERVAL);
     }
 }
 
@@ -150,25 +150,25 @@ impl WriterCell {
     fn serve(&self) -> Option<()> {
         let mut planned = Instant::now();
         loop {
-            let (patience, has_room) =
-                self.work(|_, writer| Ok((patience(writer), writer.group().is_done())))?;
-            let news = self.queue.wait(patience, has_room);
+            let (timeout, has_space) =
+                self.work(|_, writer| Ok((idle_timeout(writer), writer.group().is_done())))?;
+            let reason = self.queue.wait(timeout, has_space);
             self.work(|_, writer| {
-                if writer.is_full() && planned.elapsed() >= PLAN_AGAIN {
+                if writer.is_full() && planned.elapsed() >= REPLAN_INTERVAL {
                     planned = Instant::now();
                     writer.plan_again_if_full();
                 }
                 self.write(writer)?;
-                match news {
-                    News::Batches => {
-                        writer.outdate_copies();
+                match reason {
+                    WakeReason::Batches => {
+                        writer.renew_copy_guard_if_due();
                         Ok(())
                     }
-                    News::Deadline => rest(writer),
-                    News::End => writer.close(),
+                    WakeReason::Deadline => do_idle_work(writer),
+                    WakeReason::End => writer.close(),
                 }
             })?;
-            if news == News::End {
+            if reason == WakeReason::End {
                 return Some(());
             }
         }
@@ -176,30 +176,32 @@ impl WriterCell {
 }
 
 /// Returns how long the writer thread may wait for batches before idle work is due.
-fn patience(writer: &mut Writer) -> Option<Duration> {
+fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
     let waits_for_room = writer.is_full() || !writer.group().is_done();
-    let unmarked = writer.unmarked_for().map(|unmarked| IDLE.saturating_sub(unmarked));
-    unmarked.or_else(|| waits_for_room.then_some(FULL)).or_else(|| writer.rest_of_start())
+    let unmarked = writer.unmarked_for().map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
+    unmarked
+        .or_else(|| waits_for_room.then_some(FULL_DISK_RETRY_INTERVAL))
+        .or_else(|| writer.startup_remaining())
 }
 
 /// Retries writes on a full disk, ends the startup phase, and writes the idle end marker when due.
-fn rest(writer: &mut Writer) -> Result<(), StorageError> {
+fn do_idle_work(writer: &mut Writer) -> Result<(), StorageError> {
     if writer.is_full() {
-        writer.request_room();
+        writer.request_whole_spare();
     }
-    writer.end_start_if_due();
-    writer.catch_up()?;
-    if writer.unmarked_for().is_some_and(|unmarked| unmarked >= IDLE) {
-        writer.mark(Mark::Idle)?;
+    writer.end_startup_if_due();
+    writer.retry_pending_write()?;
+    if writer.unmarked_for().is_some_and(|unmarked| unmarked >= IDLE_AFTER) {
+        writer.mark(EndMarker::Idle)?;
     }
     Ok(())
 }
 
 /// Guard that fails the log when the writer thread exits for any reason, so that no caller waits forever. After a regular exit no callers
 /// are left.
-struct FailsWhenDropped(Arc<Shared>);
+struct FailOnDrop(Arc<Shared>);
 
-impl Drop for FailsWhenDropped {
+impl Drop for FailOnDrop {
     fn drop(&mut self) {
         self.0.fail(StorageError::Poisoned);
     }

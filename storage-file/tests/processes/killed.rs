@@ -2,18 +2,18 @@
 
 use std::io::BufRead;
 
-use crate::writer::{Failing, entries_in, kill, listen, start};
+use crate::writer::{Failing, entries_in, kill, read_acks, start};
 
 #[test]
-fn what_was_acknowledged_outlives_a_kill_under_load() {
+fn acknowledged_entries_survive_kill_under_load() {
     let folder = tempfile::tempdir().unwrap();
     let mut known = 0;
     for round in 0..8 {
         let (mut child, mut output) = start(folder.path(), None);
-        let (acked, failed) = listen(&mut output, 20 + 37 * round);
+        let (acked, failed) = read_acks(&mut output, 20 + 37 * round);
         assert_eq!(failed, None);
         kill(&mut child);
-        let (later, _) = listen(&mut output, usize::MAX);
+        let (later, _) = read_acks(&mut output, usize::MAX);
         #[cfg(feature = "tool")]
         assert!(crate::tool::verify(folder.path()).contains("clean: store"));
         let found = entries_in(folder.path());
@@ -24,12 +24,12 @@ fn what_was_acknowledged_outlives_a_kill_under_load() {
 }
 
 #[test]
-fn nothing_is_acknowledged_after_a_sync_that_failed() {
+fn log_after_failed_sync_acknowledges_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let mut known = 0;
     for at in [1, 2, 3, 5, 8, 20, 60] {
         let (mut child, mut output) = start(folder.path(), Some(Failing::Syncs(at)));
-        let (acked, failed) = listen(&mut output, usize::MAX);
+        let (acked, failed) = read_acks(&mut output, usize::MAX);
         assert!(failed.is_some_and(|failed| failed.contains("cannot")), "at sync {at}");
         let mut rest = String::new();
         while output.read_line(&mut rest).unwrap_or(0) > 0 {}
@@ -42,16 +42,16 @@ fn nothing_is_acknowledged_after_a_sync_that_failed() {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_is_refused_and_left_as_it_is() {
+fn open_with_failing_reads_fails_and_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut output) = start(folder.path(), None);
-    let (acked, _) = listen(&mut output, 200);
+    let (acked, _) = read_acks(&mut output, 200);
     kill(&mut child);
     // A start tolerates failed reads of some small files, but not of segments.
     let mut refused = 0;
     for at in 1..=12 {
         let (mut child, mut output) = start(folder.path(), Some(Failing::Reads(at)));
-        let (_, failed) = listen(&mut output, 50);
+        let (_, failed) = read_acks(&mut output, 50);
         if let Some(failed) = failed {
             assert!(failed.contains("cannot"), "{failed}");
             refused += 1;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq};
 use serde_json::Value;
 
-use crate::harness::{block_on, copy_folder, open_at};
+use crate::harness::{block_on, copy_directory, open_at};
 use crate::host::{Host, mark, vote};
-use crate::writer::{entries_in, entry, kill, listen, log_config, start};
+use crate::writer::{entries_in, entry, kill, log_config, read_acks, start};
 
 fn run(arguments: &[&str], folder: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(folder).output().unwrap()
@@ -38,17 +38,17 @@ pub(crate) fn verify(folder: &Path) -> String {
 fn written() -> (tempfile::TempDir, u64) {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut output) = start(folder.path(), None);
-    listen(&mut output, 200);
+    read_acks(&mut output, 200);
     kill(&mut child);
     let count = entries_in(folder.path());
     (folder, count)
 }
 
 #[test]
-fn a_sound_log_is_verified_shown_and_exported() {
+fn intact_log_is_verified_inspected_and_exported() {
     let (folder, count) = written();
-    let said: Value = serde_json::from_slice(&run(&["verify", "--json"], folder.path()).stdout).unwrap();
-    assert_eq!((said["clean"].as_bool(), said["entries"].as_u64()), (Some(true), Some(count)));
+    let message: Value = serde_json::from_slice(&run(&["verify", "--json"], folder.path()).stdout).unwrap();
+    assert_eq!((message["clean"].as_bool(), message["entries"].as_u64()), (Some(true), Some(count)));
     let exported = text(&run(&["export"], folder.path()).stdout);
     let indices =
         exported.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64().unwrap());
@@ -76,7 +76,7 @@ fn contents(path: &Path) -> Vec<(PathBuf, SystemTime, Vec<u8>)> {
 }
 
 #[test]
-fn a_folder_that_is_looked_at_stays_as_it_is() {
+fn tool_leaves_directory_unchanged() {
     let (folder, _) = written();
     for missing in [None, Some("LOCK"), Some("snapshots")] {
         match missing.map(|name| folder.path().join(name)) {
@@ -94,7 +94,7 @@ fn a_folder_that_is_looked_at_stays_as_it_is() {
 }
 
 #[test]
-fn a_reader_that_has_enough_ends_it_quietly() {
+fn broken_pipe_exits_141_without_message() {
     let (folder, _) = written();
     for command in ["verify", "inspect", "export"] {
         let (reader, writer) = std::io::pipe().unwrap();
@@ -107,14 +107,17 @@ fn a_reader_that_has_enough_ends_it_quietly() {
 
 /// The log `corpus/torn` ends in the middle of its last batch.
 #[test]
-fn a_log_that_ends_with_half_a_batch_is_clean_and_the_half_is_reported() {
+fn verify_torn_tail_succeeds_with_warning() {
     let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/torn");
-    let said = verify(&torn);
-    assert!(said.starts_with("clean: store ") && said.contains(" 3 entries up to 3,"), "{said}");
-    assert!(said.contains("\na batch at its end was being written; it was never acknowledged"), "{said}");
+    let message = verify(&torn);
+    assert!(message.starts_with("clean: store ") && message.contains(" 3 entries up to 3,"), "{message}");
+    assert!(
+        message.contains("\na batch at its end was being written; it was never acknowledged"),
+        "{message}"
+    );
     let in_json = |folder: &Path| -> (Value, Value) {
-        let said: Value = serde_json::from_slice(&run(&["verify", "--json"], folder).stdout).unwrap();
-        (said["clean"].clone(), said["unfinished_batch"].clone())
+        let message: Value = serde_json::from_slice(&run(&["verify", "--json"], folder).stdout).unwrap();
+        (message["clean"].clone(), message["unfinished_batch"].clone())
     };
     assert_eq!(in_json(&torn), (true.into(), true.into()));
     let whole = torn.with_file_name("compacted");
@@ -123,7 +126,7 @@ fn a_log_that_ends_with_half_a_batch_is_clean_and_the_half_is_reported() {
 }
 
 #[test]
-fn a_damaged_log_is_refused_with_1_and_what_cannot_be_looked_at_with_2() {
+fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
     let (folder, _) = written();
     flip_a_bit(&folder.path().join("0000000000000002.wal"), 4240);
     assert!(refusal(&["verify"], folder.path()).contains("0000000000000002.wal is damaged at byte"));
@@ -144,15 +147,15 @@ fn flip_a_bit(path: &Path, at: usize) {
 }
 
 /// Returns the error of a node that starts in `folder`.
-fn refusal_of_a_start(folder: &Path) -> String {
+fn start_error(folder: &Path) -> String {
     open_at(folder, log_config()).unwrap_err().to_string()
 }
 
 /// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
-fn is_refused_alike(folder: &Path, words: &str) {
-    let said = refusal(&["verify"], folder);
-    assert!(said.contains(words), "{said}");
-    assert_eq!(said, format!("quorate-log: {}\n", refusal_of_a_start(folder)));
+fn assert_rejected_like_start(folder: &Path, words: &str) {
+    let message = refusal(&["verify"], folder);
+    assert!(message.contains(words), "{message}");
+    assert_eq!(message, format!("quorate-log: {}\n", start_error(folder)));
 }
 
 /// Applies `change` to the version field of each header at the offsets `headers`, and fixes the checksum over its first `covered` bytes.
@@ -169,24 +172,24 @@ fn change_version(path: &Path, headers: &[usize], covered: usize, change: impl F
 }
 
 #[test]
-fn a_copied_folder_is_refused_unless_it_is_said_to_be_a_copy() {
+fn verify_copied_directory_needs_copy_flag() {
     let (folder, _) = written();
     let copied = tempfile::tempdir().unwrap();
-    copy_folder(folder.path(), copied.path());
-    is_refused_alike(copied.path(), "it was copied or moved");
+    copy_directory(folder.path(), copied.path());
+    assert_rejected_like_start(copied.path(), "it was copied or moved");
     let looked_at = run(&["verify", "--copy"], copied.path());
     assert!(looked_at.status.success(), "{}", text(&looked_at.stderr));
-    let said = text(&looked_at.stdout);
+    let message = text(&looked_at.stdout);
     assert!(
-        said.starts_with("a copy, from which no node starts where it is; what it holds is clean: "),
-        "{said}"
+        message.starts_with("a copy, from which no node starts where it is; what it holds is clean: "),
+        "{message}"
     );
     assert!(!verify(folder.path()).contains("copy"));
     assert!(run(&["export"], copied.path()).status.success(), "a copy can be exported");
 }
 
 #[test]
-fn a_log_without_the_snapshot_that_it_continues_is_refused() {
+fn verify_missing_snapshot_fails() {
     let folder = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
@@ -198,50 +201,50 @@ fn a_log_without_the_snapshot_that_it_continues_is_refused() {
     drop(log);
     verify(folder.path());
     std::fs::remove_file(folder.path().join("snapshots/0000000000000005.snap")).unwrap();
-    let said = refusal(&["verify"], folder.path());
+    let message = refusal(&["verify"], folder.path());
     let expected =
         "the log of node 1 cannot be used: it continues a snapshot of entry 5, but the newest there is of 0";
-    assert!(said.contains(expected), "{said}");
+    assert!(message.contains(expected), "{message}");
 }
 
 #[test]
-fn a_missing_identity_is_refused() {
+fn verify_missing_identity_fails() {
     let (folder, _) = written();
     std::fs::remove_file(folder.path().join("IDENTITY")).unwrap();
-    is_refused_alike(folder.path(), "it is missing, though the snapshots of store");
+    assert_rejected_like_start(folder.path(), "it is missing, though the snapshots of store");
     std::fs::remove_file(folder.path().join("snapshots/IDENTITY")).unwrap();
-    is_refused_alike(folder.path(), "it is missing, though there are segments");
+    assert_rejected_like_start(folder.path(), "it is missing, though there are segments");
 }
 
 #[test]
-fn a_damaged_identity_is_refused() {
+fn verify_damaged_identity_fails() {
     let (folder, _) = written();
     flip_a_bit(&folder.path().join("IDENTITY"), 20);
-    is_refused_alike(folder.path(), "its content is invalid, so the owner of the log is unknown");
+    assert_rejected_like_start(folder.path(), "its content is invalid, so the owner of the log is unknown");
 }
 
 #[test]
-fn other_versions_are_refused_by_name() {
+fn verify_unsupported_version_names_the_version() {
     let (folder, _) = written();
     let identity = folder.path().join("IDENTITY");
     change_version(&identity, &[0], usize::MAX, |version| version[0] = 3);
-    is_refused_alike(
+    assert_rejected_like_start(
         folder.path(),
         "IDENTITY has format version 3; this program reads up to 2, use a newer one",
     );
     let (folder, _) = written();
     let segment = folder.path().join("0000000000000002.wal");
     change_version(&segment, &[0, 2048], 88, |versions| versions.copy_from_slice(&[1, 0, 1, 0]));
-    is_refused_alike(folder.path(), "has format version 1; this program reads version 2 and later");
+    assert_rejected_like_start(folder.path(), "has format version 1; this program reads version 2 and later");
 }
 
 #[test]
-fn what_is_shown_of_a_damaged_log_ends_with_where_and_why() {
+fn inspect_damaged_log_shows_offset_and_cause() {
     let (folder, _) = written();
     flip_a_bit(&folder.path().join("0000000000000002.wal"), 4240);
-    for options in [&["inspect"][..], &["inspect", "--batches"]] {
-        let said = refusal(options, folder.path());
-        assert_eq!(said, format!("quorate-log: {}\n", refusal_of_a_start(folder.path())));
+    for config in [&["inspect"][..], &["inspect", "--batches"]] {
+        let message = refusal(config, folder.path());
+        assert_eq!(message, format!("quorate-log: {}\n", start_error(folder.path())));
     }
     // The segments after the damage are still shown.
     let shown = text(&run(&["inspect", "--batches"], folder.path()).stdout);
@@ -253,15 +256,15 @@ fn what_is_shown_of_a_damaged_log_ends_with_where_and_why() {
 /// An entry that was corrupted in memory is written under a valid joint checksum, and recovery checks only that checksum for small
 /// entries.
 #[test]
-fn an_entry_that_is_not_what_was_proposed_is_found() {
+fn verify_detects_entry_corrupted_before_write() {
     let folder = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
     let mut entries = [1, 2, 3].map(entry);
     entries[2].body = Bytes::from_static(b"another one");
     log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect()).unwrap();
     drop(log);
-    let said = refusal(&["verify"], folder.path());
-    assert!(said.contains("entry 3 (of 1 to 3): checksum "), "{said}");
+    let message = refusal(&["verify"], folder.path());
+    assert!(message.contains("entry 3 (of 1 to 3): checksum "), "{message}");
 }
 
 /// Runs the tool, asserts success, and parses each output line as JSON.
@@ -272,7 +275,7 @@ fn lines_of(arguments: &[&str], folder: &Path) -> Vec<Value> {
 }
 
 #[test]
-fn the_groups_of_a_host_are_verified_together_and_shown_one_by_one() {
+fn shared_log_is_verified_whole_and_shown_per_group() {
     let folder = tempfile::tempdir().unwrap();
     let mut host = Host::at(folder.path());
     for (group, indices) in [(0, 1..=1), (7, 11..=13), (8, 21..=22), (9, 31..=31)] {
@@ -286,12 +289,18 @@ fn the_groups_of_a_host_are_verified_together_and_shown_one_by_one() {
     drop(host);
     // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
-        let said = verify(folder.path());
-        assert!(said.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{said}");
-        let said = &lines_of(&["verify", "--json"], folder.path())[0];
-        let groups =
-            said["groups"].as_array().unwrap().iter().map(|it| (it["group"].as_u64(), it["last"].as_u64()));
-        assert!(groups.eq([(Some(7), Some(13)), (Some(8), Some(22))]) && said["entries"] == 6, "{said}");
+        let message = verify(folder.path());
+        assert!(message.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{message}");
+        let message = &lines_of(&["verify", "--json"], folder.path())[0];
+        let groups = message["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| (it["group"].as_u64(), it["last"].as_u64()));
+        assert!(
+            groups.eq([(Some(7), Some(13)), (Some(8), Some(22))]) && message["entries"] == 6,
+            "{message}"
+        );
         for (group, indices) in [("0", 1..=1), ("7", 11..=13), ("8", 21..=22)] {
             let index = |line: &Value| line["index"].as_u64().unwrap();
             assert!(
@@ -308,16 +317,16 @@ fn the_groups_of_a_host_are_verified_together_and_shown_one_by_one() {
         assert!(removed.status.code() == Some(2) && text(&removed.stderr).contains("this group has no log"));
     }
     std::fs::remove_dir_all(folder.path().join(format!("snapshots/8-{store}"))).unwrap();
-    let said = refusal(&["verify"], folder.path());
-    assert!(said.contains("in group 8, it continues a snapshot of entry 20"), "{said}");
+    let message = refusal(&["verify"], folder.path());
+    assert!(message.contains("in group 8, it continues a snapshot of entry 20"), "{message}");
 }
 
 #[test]
-fn errors_are_json_if_the_output_is() {
+fn json_flag_formats_errors_as_json() {
     let (folder, _) = written();
     flip_a_bit(&folder.path().join("IDENTITY"), 20);
     for command in ["verify", "inspect"] {
-        let said: Value = serde_json::from_str(&refusal(&[command, "--json"], folder.path())).unwrap();
-        assert_eq!(said["error"], refusal_of_a_start(folder.path()));
+        let message: Value = serde_json::from_str(&refusal(&[command, "--json"], folder.path())).unwrap();
+        assert_eq!(message["error"], start_error(folder.path()));
     }
 }

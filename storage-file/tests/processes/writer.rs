@@ -13,7 +13,7 @@ use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 
 use crate::harness::{self, durable, hard_state, open_at, open_in, poll, put, read, threaded_config};
 
-const FOLDER: &str = "QUORATE_TEST_FOLDER";
+const DIRECTORY: &str = "QUORATE_TEST_FOLDER";
 const FAILS_AT: &str = "QUORATE_TEST_FAILS_AT";
 
 pub(crate) fn log_config() -> FileLogConfig {
@@ -36,7 +36,9 @@ pub(crate) enum Failing {
 /// Spawns a child that writes to `folder` until it is killed or an operation fails.
 pub(crate) fn start(folder: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["writer::write_until_the_end", "--exact", "--nocapture"]).env(FOLDER, folder);
+    command
+        .args(["writer::child_process_writes_until_killed_or_failed", "--exact", "--nocapture"])
+        .env(DIRECTORY, folder);
     match failing {
         Some(Failing::Syncs(at)) => drop(command.env(FAILS_AT, format!("sync {at}"))),
         Some(Failing::Reads(at)) => drop(command.env(FAILS_AT, format!("read {at}"))),
@@ -54,7 +56,7 @@ pub(crate) fn kill(child: &mut Child) {
 }
 
 /// Reads up to `lines_max` lines of the child's output. Returns the last acknowledged index, and the failure line if there is one.
-pub(crate) fn listen(output: &mut impl BufRead, lines_max: usize) -> (u64, Option<String>) {
+pub(crate) fn read_acks(output: &mut impl BufRead, lines_max: usize) -> (u64, Option<String>) {
     let mut acked = 0;
     for line in output.lines().map_while(Result::ok).filter(|line| line.contains(':')).take(lines_max) {
         match line.split_once("acked: ") {
@@ -82,8 +84,8 @@ pub(crate) fn entries_in(folder: &Path) -> u64 {
 
 /// Entry point of the child process. Does nothing unless it was spawned by [`start`].
 #[test]
-fn write_until_the_end() {
-    let Ok(folder) = std::env::var(FOLDER) else { return };
+fn child_process_writes_until_killed_or_failed() {
+    let Ok(folder) = std::env::var(DIRECTORY) else { return };
     let plan = FaultPlan::default();
     let folder = plan.over(Arc::new(RealFolder::open(Path::new(&folder)).unwrap()));
     let mut out = std::io::stdout();

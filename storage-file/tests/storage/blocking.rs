@@ -17,7 +17,7 @@ use crate::harness::*;
 struct Gate(Arc<(Mutex<(bool, usize)>, Condvar)>);
 
 impl Gate {
-    fn shut(&self) {
+    fn close(&self) {
         self.0.0.lock().unwrap().0 = true;
     }
 
@@ -30,12 +30,12 @@ impl Gate {
         let mut state = self.0.0.lock().unwrap();
         state.1 += 1;
         self.0.1.notify_all();
-        state = self.0.1.wait_while(state, |(is_shut, _)| *is_shut).unwrap();
+        state = self.0.1.wait_while(state, |(is_closed, _)| *is_closed).unwrap();
         state.1 -= 1;
     }
 
     /// Blocks until a thread is waiting at the gate.
-    fn until_somebody_waits(&self) {
+    fn wait_for_blocked_thread(&self) {
         let state = self.0.0.lock().unwrap();
         drop(self.0.1.wait_while(state, |(_, waiting)| *waiting == 0).unwrap());
     }
@@ -51,7 +51,7 @@ struct Gates {
 impl Gates {
     /// Returns the log's directory on `disk`, with syncs and reads passing through the gates.
     fn before(self, disk: &SimulatedDisk) -> Arc<dyn Folder> {
-        listened_to(disk, move |operation, _| match operation {
+        with_listener(disk, move |operation, _| match operation {
             Operation::Sync => self.syncs.pass(),
             Operation::Read => self.reads.pass(),
             _ => {}
@@ -63,8 +63,8 @@ impl Gates {
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let gates = Gates { syncs: gate.clone(), reads: Gate::default() };
     let folder = gates.before(disk);
-    let options = threaded_config().segment_bytes(2 << 20);
-    let (log, _) = open_in(folder, options).unwrap();
+    let config = threaded_config().segment_bytes(2 << 20);
+    let (log, _) = open_in(folder, config).unwrap();
     while disk.bytes(segment(3)).is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -74,17 +74,17 @@ fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
 }
 
 #[test]
-fn a_reader_waits_for_no_sync_and_submitting_neither() {
+fn read_and_submit_do_not_wait_for_sync() {
     let (disk, gate) = (SimulatedDisk::new(1), Gate::default());
     let mut log = open_gated(&disk, &gate);
     write_entries(&mut log, 1..=1, 50);
-    gate.shut();
+    gate.close();
     log.submit(WriteSeq(2), put([entry(2, 1, 50)])).unwrap();
-    gate.until_somebody_waits();
+    gate.wait_for_blocked_thread();
     log.submit(WriteSeq(3), put([entry(3, 1, 50)])).unwrap();
-    let (told, read) = channel();
+    let (sender, read) = channel();
     let reader = log.reader();
-    std::thread::spawn(move || told.send(block_on(reader.read(Index(1)..Index(4), usize::MAX))));
+    std::thread::spawn(move || sender.send(block_on(reader.read(Index(1)..Index(4), usize::MAX))));
     let found = read.recv_timeout(Duration::from_secs(60)).expect("the reader does not wait for the sync");
     assert_eq!(found.unwrap(), [entry(1, 1, 50)], "and sees nothing that is not yet durable");
     assert!(poll(&mut log).is_pending());
@@ -94,42 +94,42 @@ fn a_reader_waits_for_no_sync_and_submitting_neither() {
 }
 
 #[test]
-fn one_sync_serves_all_that_queued_while_the_last_was_under_way() {
+fn batches_queued_during_sync_share_next_sync() {
     for writers in [16, 64] {
         let (disk, gate) = (SimulatedDisk::new(2), Gate::default());
         let mut log = open_gated(&disk, &gate);
-        gate.shut();
+        gate.close();
         log.submit(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
-        gate.until_somebody_waits();
+        gate.wait_for_blocked_thread();
         let before = disk.counts();
         (2..2 + writers).for_each(|seq| log.submit(WriteSeq(seq), put([entry(seq, 1, 50)])).unwrap());
         gate.open();
-        let mut news = 0;
+        let mut notifications = 0;
         while durable(&mut log).unwrap() < WriteSeq(1 + writers) {
-            news += 1;
+            notifications += 1;
         }
         let after = disk.counts();
         // One sync for the first batch, and one for all others. An idle log may also write an end marker, without a sync.
         assert_eq!(after.syncs - before.syncs, 2, "{writers} writers");
         assert!((1..=2).contains(&(after.writes - before.writes)), "{writers} writers");
-        assert!(news <= 1, "{news}");
+        assert!(notifications <= 1, "{notifications}");
     }
 }
 
 /// A segment with an active reader is not recycled, however far the log advances meanwhile.
 #[test]
-fn a_reader_that_is_held_up_gets_what_stood_there_when_it_came() {
-    for held_up in [1, 9, 30] {
+fn stalled_reader_gets_original_entries_despite_recycling() {
+    for first_index in [1, 9, 30] {
         let (disk, gates) = (SimulatedDisk::new(3), Gates::default());
         let folder = gates.clone().before(&disk);
         let (mut log, _) = open_in(folder, threaded_config()).unwrap();
         write_entries(&mut log, 1..=40, 500);
-        gates.reads.shut();
-        let (reader, (told, read)) = (log.reader(), channel());
+        gates.reads.close();
+        let (reader, (sender, read)) = (log.reader(), channel());
         std::thread::spawn(move || {
-            told.send(block_on(reader.read(Index(held_up)..Index(held_up + 9), usize::MAX)))
+            sender.send(block_on(reader.read(Index(first_index)..Index(first_index + 9), usize::MAX)))
         });
-        gates.reads.until_somebody_waits();
+        gates.reads.wait_for_blocked_thread();
         for index in 41..=200 {
             let ops = [Op::Put(entry(index, 1, 500)), compact(index - 2, 1)];
             write(&mut log, index, ops.into_iter().collect());
@@ -137,11 +137,11 @@ fn a_reader_that_is_held_up_gets_what_stood_there_when_it_came() {
         // Segments are removed in the background.
         let begun = Instant::now();
         while segments(&disk).len() >= 12 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", disk.names(FOLDER));
+            assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", disk.names(DIRECTORY));
             std::thread::sleep(Duration::from_millis(1));
         }
         gates.reads.open();
-        let expected: Vec<_> = (held_up..held_up + 9).map(|index| entry(index, 1, 500)).collect();
+        let expected: Vec<_> = (first_index..first_index + 9).map(|index| entry(index, 1, 500)).collect();
         assert_eq!(read.recv_timeout(Duration::from_secs(60)).unwrap().unwrap(), expected);
     }
 }

@@ -46,7 +46,7 @@ fn run(program: &str, arguments: &[&str]) -> bool {
 }
 
 #[test]
-fn a_btrfs_snapshot_that_is_rolled_back_is_refused() {
+fn btrfs_rollback_is_rejected() {
     let Some(btrfs) = Btrfs::mount() else {
         eprintln!("skipped: no btrfs can be mounted here");
         return;

@@ -6,7 +6,7 @@ use consensus_api::LogStorage;
 use quorate_storage_file::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig, FileLogOptions};
 
-use crate::harness::{FOLDER, identity};
+use crate::harness::{DIRECTORY, identity};
 
 #[test]
 fn default_options_convert_to_default_config() {
@@ -18,7 +18,7 @@ fn default_options_convert_to_default_config() {
 fn options_with_too_small_segments_are_raised_to_the_minimum() {
     let options = FileLogOptions { segment_bytes: 1, inline: true, ..FileLogOptions::default() };
     assert_eq!(FileLogConfig::from(options).segment_bytes, 8 << 10);
-    FileLog::open_in(SimulatedDisk::new(1).folder(FOLDER), options).unwrap().attach(&identity()).unwrap();
+    FileLog::open_in(SimulatedDisk::new(1).folder(DIRECTORY), options).unwrap().attach(&identity()).unwrap();
     let directory = tempfile::tempdir().unwrap();
     FileLog::open_with(directory.path(), options).unwrap().attach(&identity()).unwrap();
 }

@@ -10,7 +10,7 @@ use crate::harness::*;
 
 /// Observations across the incarnations of one log.
 #[derive(Default, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct Observed {
     /// Number of acknowledged batches.
     pub(crate) acked: usize,
     /// True if a recycled segment file existed at some point.
@@ -19,30 +19,35 @@ pub(crate) struct Seen {
 
 /// Runs one incarnation: opens the log and writes the remaining batches until all are durable or the disk fails. Panics if the log is
 /// rejected as damaged.
-pub(crate) fn live(disk: &SimulatedDisk, batches: &[Batch], seen: &mut Seen, dice: &mut Prng) {
-    live_with(inline_config(), disk, batches, seen, dice);
+pub(crate) fn run_incarnation(
+    disk: &SimulatedDisk,
+    batches: &[Batch],
+    observed: &mut Observed,
+    prng: &mut Prng,
+) {
+    run_incarnation_with(inline_config(), disk, batches, observed, prng);
 }
 
 /// Runs one incarnation like [`run_incarnation`], with `config`.
-pub(crate) fn live_with(
-    options: FileLogConfig,
+pub(crate) fn run_incarnation_with(
+    config: FileLogConfig,
     disk: &SimulatedDisk,
     batches: &[Batch],
-    seen: &mut Seen,
-    dice: &mut Prng,
+    observed: &mut Observed,
+    prng: &mut Prng,
 ) {
-    let (mut log, recovered) = match open(disk, options) {
+    let (mut log, recovered) = match open(disk, config) {
         Ok(opened) => opened,
-        Err(error @ StorageError::Corrupt { .. }) => panic!("{error} {:?}", disk.names(FOLDER)),
+        Err(error @ StorageError::Corrupt { .. }) => panic!("{error} {:?}", disk.names(DIRECTORY)),
         Err(_) => return,
     };
     // The engine has now seen the recovered batches, so they count as acknowledged.
-    seen.acked = check(&log, &recovered, batches, seen.acked).unwrap_or(seen.acked);
-    let mut next = seen.acked;
+    observed.acked = check(&log, &recovered, batches, observed.acked).unwrap_or(observed.acked);
+    let mut next = observed.acked;
     while next < batches.len() {
         // Sometimes submit a write group that spans several segments.
-        let most = if dice.below(4) == 0 { 40 } else { 4 };
-        for _ in 0..=dice.below(most) {
+        let most = if prng.below(4) == 0 { 40 } else { 4 };
+        for _ in 0..=prng.below(most) {
             let Some(batch) = batches.get(next) else { break };
             next += 1;
             if log.submit(WriteSeq(next as u64), batch.clone()).is_err() {
@@ -50,9 +55,9 @@ pub(crate) fn live_with(
             }
         }
         let polled = poll(&mut log);
-        seen.recycled |= disk.names(FOLDER).iter().any(|name| name.ends_with(".recycled.new"));
+        observed.recycled |= disk.names(DIRECTORY).iter().any(|name| name.ends_with(".recycled.new"));
         match polled {
-            Poll::Ready(Ok(seq)) => seen.acked = seq.0 as usize,
+            Poll::Ready(Ok(seq)) => observed.acked = seq.0 as usize,
             Poll::Ready(Err(_)) => return,
             Poll::Pending => {}
         }
@@ -61,21 +66,21 @@ pub(crate) fn live_with(
 
 #[test]
 #[ignore = "takes long"]
-fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_was_acknowledged() {
+fn power_loss_at_any_operation_keeps_acknowledged_prefix() {
     for seed in 0..6 {
         let batches = batches(seed, 60);
         for power_off_at in 1.. {
             let disk = SimulatedDisk::new(seed << 32 | power_off_at);
-            let (mut dice, mut seen) = (Prng(power_off_at), Seen::default());
+            let (mut prng, mut observed) = (Prng(power_off_at), Observed::default());
             power_fails_in(&disk, power_off_at);
-            live(&disk, &batches, &mut seen, &mut dice);
+            run_incarnation(&disk, &batches, &mut observed, &mut prng);
             let finished = disk.counts().operations < power_off_at;
             // Crash again during recovery. The next recovery must find everything that an earlier recovery accepted.
             disk.crash();
-            power_fails_in(&disk, 1 + dice.below(30));
-            live(&disk, &batches, &mut seen, &mut dice);
+            power_fails_in(&disk, 1 + prng.below(30));
+            run_incarnation(&disk, &batches, &mut observed, &mut prng);
             disk.crash();
-            assert_holds(&disk, &batches, seen.acked, format_args!("{seed} {power_off_at}"));
+            assert_holds(&disk, &batches, observed.acked, format_args!("{seed} {power_off_at}"));
             if finished {
                 break;
             }
@@ -87,18 +92,18 @@ fn whatever_operation_the_power_fails_at_the_log_holds_a_prefix_with_all_that_wa
 /// power failure.
 #[test]
 #[ignore = "takes long"]
-fn whatever_operation_the_process_is_killed_at_what_the_next_one_believes_outlives_the_power() {
+fn state_recovered_after_kill_survives_power_loss() {
     for seed in 0..4 {
         let batches = batches(seed + 100, 40);
         for killed_at in 1.. {
             let disk = SimulatedDisk::new(seed << 32 | killed_at);
-            let mut seen = Seen::default();
+            let mut observed = Observed::default();
             power_fails_in(&disk, killed_at);
-            live(&disk, &batches, &mut seen, &mut Prng(killed_at));
+            run_incarnation(&disk, &batches, &mut observed, &mut Prng(killed_at));
             let finished = disk.counts().operations < killed_at;
             disk.kill();
             let (log, recovered) = open(&disk, inline_config()).unwrap();
-            let recovered_batches = check(&log, &recovered, &batches, seen.acked).unwrap();
+            let recovered_batches = check(&log, &recovered, &batches, observed.acked).unwrap();
             let store = recovered.store;
             disk.crash();
             drop(log);

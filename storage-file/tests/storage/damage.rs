@@ -20,7 +20,7 @@ fn written() -> (SimulatedDisk, Vec<Batch>) {
 }
 
 fn files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = disk.names(FOLDER).into_iter().map(|name| Path::new(FOLDER).join(name));
+    let paths = disk.names(DIRECTORY).into_iter().map(|name| Path::new(DIRECTORY).join(name));
     paths.map(|path| (path.clone(), disk.bytes(path).unwrap())).collect()
 }
 
@@ -60,17 +60,17 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Found {
 }
 
 /// Returns the offsets to damage: every byte, but only a sample within runs of equal bytes, which are padding.
-fn places(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
+fn offsets(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
     (0..bytes.len()).filter(|at| *at == 0 || bytes[*at] != bytes[at - 1] || at % 61 == 0)
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_flipped_bit_at_any_byte_is_refused_or_harmless() {
+fn bit_flip_at_any_byte_is_rejected_or_harmless() {
     let (disk, batches) = written();
     let mut refused = 0;
     for (path, bytes) in files(&disk) {
-        for at in places(&bytes) {
+        for at in offsets(&bytes) {
             let found = open_damaged(&disk, &batches, &path, |bytes| bytes[at] ^= 1 << (at % 8));
             if let Found::Refused { file, offset } = found {
                 refused += 1;
@@ -84,11 +84,11 @@ fn a_flipped_bit_at_any_byte_is_refused_or_harmless() {
 
 #[test]
 #[ignore = "takes long"]
-fn a_file_cut_at_any_byte_is_refused_or_lost_nothing() {
+fn file_truncated_at_any_byte_is_rejected_or_harmless() {
     let (disk, batches) = written();
     let mut refused = 0;
     for (path, bytes) in files(&disk) {
-        for len in places(&bytes) {
+        for len in offsets(&bytes) {
             let found = open_damaged(&disk, &batches, &path, |bytes| bytes.truncate(len));
             refused += usize::from(matches!(found, Found::Refused { .. }));
         }
@@ -97,7 +97,7 @@ fn a_file_cut_at_any_byte_is_refused_or_lost_nothing() {
 }
 
 #[test]
-fn a_sector_that_reads_as_zeros_is_refused_or_harmless() {
+fn zeroed_sector_is_rejected_or_harmless() {
     let (disk, batches) = written();
     for (path, bytes) in files(&disk) {
         for start in (0..bytes.len()).step_by(512) {
@@ -108,7 +108,7 @@ fn a_sector_that_reads_as_zeros_is_refused_or_harmless() {
 }
 
 #[test]
-fn a_missing_or_exchanged_file_is_refused() {
+fn missing_or_swapped_file_is_rejected() {
     let (disk, batches) = written();
     let (files, segments) = (files(&disk), segments(&disk));
     let spare = segments.last();
@@ -117,7 +117,7 @@ fn a_missing_or_exchanged_file_is_refused() {
     };
     for path in files.keys().filter(is_missed) {
         let copy = disk.fork(2);
-        copy.folder(FOLDER).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        copy.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
         match open_copy(&copy, &batches) {
             Found::Refused { file, .. } => assert_eq!(file, *path),
             Found::Everything => panic!("{}", path.display()),
@@ -132,7 +132,7 @@ fn a_missing_or_exchanged_file_is_refused() {
 }
 
 #[test]
-fn damage_names_the_entries_it_hit() {
+fn damage_error_names_affected_entries() {
     let (disk, mut log) = new_log(12, inline_config());
     for first in [1, 4, 7] {
         write(&mut log, first, put((first..first + 3).map(|index| entry(index, 1, 40))));
@@ -150,7 +150,7 @@ fn damage_names_the_entries_it_hit() {
 }
 
 #[test]
-fn a_reader_refuses_what_was_damaged_under_it() {
+fn read_of_entry_damaged_after_open_fails() {
     let (disk, mut log) = new_log(13, inline_config());
     write(&mut log, 1, put((1..=3).map(|index| entry(index, 1, 40))));
     let path = segments(&disk).pop().unwrap();
@@ -173,7 +173,7 @@ fn a_reader_refuses_what_was_damaged_under_it() {
 
 /// Covers the only ambiguous case: no end marker confirms yet that the last write was synced.
 #[test]
-fn damage_to_the_last_group_differs_from_a_tear_once_the_idle_log_has_marked_its_end() {
+fn last_write_damaged_is_rejected_only_after_end_marker() {
     for marked in [false, true] {
         let (disk, mut log) = new_log(14, if marked { threaded_config() } else { inline_config() });
         write_entries(&mut log, 1..=1, 40);

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::task::Poll;
 
 #[test]
-fn a_log_reopened_after_every_prefix_of_its_batches_holds_that_prefix() {
+fn reopen_after_any_prefix_recovers_that_prefix() {
     let batches = batches(1, 120);
     for count in 0..=batches.len() {
         let (disk, mut log) = new_log(count as u64, inline_config());
@@ -20,7 +20,7 @@ fn a_log_reopened_after_every_prefix_of_its_batches_holds_that_prefix() {
 }
 
 #[test]
-fn real_threads_write_the_same_log() {
+fn threaded_log_recovers_all_batches_after_crash() {
     let mut batches = batches(2, 300);
     let (disk, mut log) = new_log(2, threaded_config());
     for (seq, batch) in (1..).zip(&batches) {
@@ -36,7 +36,7 @@ fn real_threads_write_the_same_log() {
 }
 
 #[test]
-fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share_it() {
+fn group_commit_of_any_size_costs_one_write_and_one_sync() {
     let disk = SimulatedDisk::new(3);
     let (mut log, _) = open(&disk, inline_config().segment_bytes(64 << 10).inline(true)).unwrap();
     for (group, size) in [1_u64, 1, 5, 20].into_iter().enumerate() {
@@ -55,9 +55,9 @@ fn an_acknowledged_group_costs_one_write_and_one_sync_however_many_batches_share
 
 #[test]
 #[ignore = "takes long"]
-fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
-    let options = inline_config().segment_bytes(64 << 20);
-    let (disk, mut log) = new_log(9, options);
+fn large_backlog_is_written_in_bounded_writes() {
+    let config = inline_config().segment_bytes(64 << 20);
+    let (disk, mut log) = new_log(9, config);
     // Get past the short first segment that follows a start.
     for seq in 1..=2 {
         write(&mut log, seq, put([entry(seq, 1, 1 << 20)]));
@@ -76,12 +76,12 @@ fn what_queues_up_goes_out_in_writes_of_a_few_mebibytes_in_order() {
     assert_eq!(syncs, writes);
     drop(log);
     disk.crash();
-    let (log, _) = open(&disk, options).unwrap();
+    let (log, _) = open(&disk, config).unwrap();
     assert_eq!(read_all(&log).unwrap().len(), 9);
 }
 
 #[test]
-fn an_empty_batch_is_acknowledged_without_touching_the_disk() {
+fn empty_batch_is_acknowledged_without_io() {
     let (disk, mut log) = new_log(5, inline_config());
     let before = disk.counts();
     log.submit(WriteSeq(1), Batch::new()).unwrap();
@@ -106,18 +106,18 @@ fn survives_a_crash(faults: Faults, seed: u64) -> bool {
 }
 
 #[test]
-fn skipping_a_sync_is_noticed() {
-    let honest = Faults::default();
-    let no_syncs = Faults { skip_syncs: true, ..honest };
-    let no_folder_syncs = Faults { skip_folder_syncs: true, ..honest };
-    assert!((0..50).all(|seed| survives_a_crash(honest, seed)));
+fn skipped_syncs_are_detected_by_crash_test() {
+    let no_faults = Faults::default();
+    let no_syncs = Faults { skip_syncs: true, ..no_faults };
+    let no_folder_syncs = Faults { skip_folder_syncs: true, ..no_faults };
+    assert!((0..50).all(|seed| survives_a_crash(no_faults, seed)));
     assert!((0..50).filter(|seed| !survives_a_crash(no_syncs, *seed)).count() > 25);
     assert!((0..50).filter(|seed| !survives_a_crash(no_folder_syncs, *seed)).count() > 10);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn any_failed_write_or_sync_is_reported_once_and_poisons_the_log_for_good() {
+fn failed_write_or_sync_is_reported_once_and_poisons_log() {
     let batches = batches(6, 40);
     let mut poisoned = 0;
     for (error, crashes) in

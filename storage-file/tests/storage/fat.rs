@@ -5,8 +5,8 @@ use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::crashes::{Seen, live_with};
-use crate::fuzz::seal;
+use crate::crashes::{Observed, run_incarnation_with};
+use crate::fuzz::fix_checksums;
 use crate::harness::*;
 
 /// Returns a configuration whose segments have space for several starts.
@@ -23,12 +23,12 @@ fn fat(seed: u64) -> SimulatedDisk {
 
 #[test]
 #[ignore = "takes long"]
-fn starts_do_not_add_up_to_files_there_either() {
-    let options = inline_config().segment_bytes(1 << 20);
+fn restarts_on_fat_do_not_accumulate_files() {
+    let config = inline_config().segment_bytes(1 << 20);
     let disk = fat(1);
     let mut batches = Vec::new();
     for start in 1..=300_u64 {
-        let (mut log, recovered) = open(&disk, options).unwrap();
+        let (mut log, recovered) = open(&disk, config).unwrap();
         assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
         write_next(&mut log, &mut batches, put([entry(start, start, 20)]));
         match start % 3 {
@@ -44,23 +44,23 @@ fn starts_do_not_add_up_to_files_there_either() {
 
 #[test]
 #[ignore = "takes long"]
-fn whatever_operation_the_power_fails_at_nothing_acknowledged_is_lost() {
+fn power_loss_on_fat_keeps_acknowledged_batches() {
     let mut continued = 0;
     for seed in 0..3 {
         let batches = batches(seed + 200, 60);
         for power_off_at in 1..400 {
             let disk = fat(seed << 32 | power_off_at);
-            let (mut dice, mut seen) = (Prng(power_off_at), Seen::default());
+            let (mut prng, mut observed) = (Prng(power_off_at), Observed::default());
             for incarnation in 0..6 {
                 let before = segments(&disk);
-                power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + dice.below(60) });
-                live_with(log_config(), &disk, &batches, &mut seen, &mut dice);
+                power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + prng.below(60) });
+                run_incarnation_with(log_config(), &disk, &batches, &mut observed, &mut prng);
                 continued += u32::from(before.len() > 2 && segments(&disk) == before);
-                if dice.below(3) == 0 { disk.kill() } else { disk.crash() }
+                if prng.below(3) == 0 { disk.kill() } else { disk.crash() }
             }
             let (log, recovered) = open(&disk, log_config()).unwrap();
-            let found = check(&log, &recovered, &batches, seen.acked);
-            assert!(found.is_ok(), "{seed} {power_off_at}: {found:?} {:?}", disk.names(FOLDER));
+            let found = check(&log, &recovered, &batches, observed.acked);
+            assert!(found.is_ok(), "{seed} {power_off_at}: {found:?} {:?}", disk.names(DIRECTORY));
         }
     }
     assert!(continued > 500, "{continued}");
@@ -85,7 +85,7 @@ fn continued() -> (SimulatedDisk, Vec<Batch>) {
 
 #[test]
 #[ignore = "takes long"]
-fn damage_to_a_continued_segment_is_refused_or_reported() {
+fn resumed_segment_damaged_is_rejected_or_reported() {
     let (disk, batches) = continued();
     let bytes = disk.bytes(segment(2)).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -110,11 +110,11 @@ fn damage_to_a_continued_segment_is_refused_or_reported() {
 
 /// A program of the older version would misread newer batches in that segment.
 #[test]
-fn a_segment_of_an_older_version_is_not_continued() {
+fn segment_of_older_version_is_not_resumed() {
     let (disk, _) = continued();
     disk.damage(segment(2), |bytes| {
         (bytes[8], bytes[10]) = (4, 4);
-        seal(bytes);
+        fix_checksums(bytes);
     });
     drop(open(&disk, log_config()).unwrap());
     assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"));

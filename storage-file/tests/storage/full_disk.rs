@@ -34,7 +34,7 @@ fn fill(log: &mut FileLog, from: u64) -> u64 {
 }
 
 #[test]
-fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
+fn batches_on_full_disk_wait_in_order_until_space() {
     let (disk, plan, mut log) = new_faulty_log(1, inline_config());
     assert_eq!(log.room(), DiskSpace::Ample);
     plan.set_room(Some(40_000));
@@ -57,15 +57,15 @@ fn what_finds_no_room_waits_in_order_and_is_written_once_there_is_some() {
 /// next segment is preallocated gradually, and is half filled when the disk fills up.
 #[test]
 #[ignore = "takes long"]
-fn a_full_disk_is_reported_early_enough_for_votes_and_compactions() {
-    [1, 1024].into_iter().for_each(full_disk_is_reported_early_enough);
+fn full_disk_is_reported_while_votes_and_compactions_fit() {
+    [1, 1024].into_iter().for_each(check_full_disk_reported_early);
 }
 
-fn full_disk_is_reported_early_enough(scale: usize) {
+fn check_full_disk_reported_early(scale: usize) {
     let one_entry = |index| put([entry(index, 1, 500 * scale)]);
     // An eighth of a segment is reserved. Sector padding may take 512 bytes of the reserve.
-    let options = inline_config().segment_bytes(16 * 1024 * scale as u64);
-    let (disk, plan, mut log) = new_faulty_log(2, options);
+    let config = inline_config().segment_bytes(16 * 1024 * scale as u64);
+    let (disk, plan, mut log) = new_faulty_log(2, config);
     plan.set_room(Some(80_000 * scale as u64));
     let mut last = 0;
     while log.room() == DiskSpace::Ample {
@@ -95,7 +95,7 @@ fn full_disk_is_reported_early_enough(scale: usize) {
 
 /// The partly preallocated spare is deleted, so that the current segment can be extended.
 #[test]
-fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
+fn large_batch_takes_space_of_partial_spare() {
     let (_, plan, mut log) = new_faulty_log(6, inline_config().segment_bytes(16 << 20));
     (1..=5).for_each(|index| assert!(submit(&mut log, index, put([entry(index, 1, 1 << 20)]))));
     plan.set_room(Some(0));
@@ -106,7 +106,7 @@ fn a_large_batch_gets_the_room_of_the_half_filled_next_segment() {
 
 /// A node that rejects proposals on a full disk writes nothing, but must still learn that space is available again.
 #[test]
-fn free_space_is_reported_though_nothing_is_written() {
+fn idle_log_reports_freed_space() {
     for votes in 0..12 {
         let (_, plan, mut log) = new_faulty_log(votes, threaded_config());
         plan.set_room(Some(20_000));
@@ -123,16 +123,16 @@ fn free_space_is_reported_though_nothing_is_written() {
         // Give the writer thread time to attempt an end marker.
         std::thread::sleep(Duration::from_millis(50));
         plan.set_room(None);
-        let is_told = (0..1000).any(|_| {
+        let is_reported = (0..1000).any(|_| {
             std::thread::sleep(Duration::from_millis(2));
             log.room() == DiskSpace::Ample
         });
-        assert!(is_told, "after {votes} votes");
+        assert!(is_reported, "after {votes} votes");
     }
 }
 
 #[test]
-fn real_threads_resume_by_themselves() {
+fn threaded_log_resumes_when_space_returns() {
     let (disk, plan, mut log) = new_faulty_log(3, threaded_config());
     plan.set_room(Some(30_000));
     for index in 1..=200 {
@@ -150,7 +150,7 @@ fn real_threads_resume_by_themselves() {
 
 #[test]
 #[ignore = "takes long"]
-fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix() {
+fn power_loss_on_full_disk_keeps_acknowledged_prefix() {
     let batches: Vec<Batch> = (1..=60).map(one_entry).collect();
     let mut waited = 0;
     for power_off_at in 1.. {
@@ -186,7 +186,7 @@ fn whatever_operation_the_power_fails_at_on_a_full_disk_the_log_holds_a_prefix()
 
 /// btrfs is copy-on-write, so even an overwrite needs free space. Retrying such a write is safe: the same bytes go to the same offset.
 #[test]
-fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
+fn any_write_without_space_is_retried() {
     let batches: Vec<Batch> = (1..=40).map(one_entry).collect();
     for nth in 1.. {
         let (disk, plan, mut log) = new_faulty_log(nth, inline_config());
@@ -219,9 +219,9 @@ fn a_write_that_finds_no_room_is_waited_out_wherever_it_is() {
 /// The segment must be extended, for which recycled files cannot be reused. The next segment is ready, so no preallocation would notice
 /// the free space.
 #[test]
-fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
-    for options in [threaded_config(), inline_config()] {
-        let (_, plan, mut log) = new_faulty_log(5, options);
+fn oversized_batch_is_written_when_space_returns() {
+    for config in [threaded_config(), inline_config()] {
+        let (_, plan, mut log) = new_faulty_log(5, config);
         write_entries(&mut log, 1..=60, 500);
         write(&mut log, 61, [compact(60, 1)].into_iter().collect());
         plan.set_room(Some(0));
@@ -229,17 +229,22 @@ fn a_batch_longer_than_a_segment_is_written_by_itself_once_there_is_room() {
         // Give the writer thread time to hit the full disk and to write an end marker.
         std::thread::sleep(Duration::from_millis(200));
         plan.set_room(None);
-        let mut told = None;
+        let mut reported = None;
         for _ in 0..1000 {
             if let Poll::Ready(seq) = poll(&mut log) {
-                told = Some(seq.unwrap());
+                reported = Some(seq.unwrap());
             }
-            if told.is_some() && log.room() == DiskSpace::Ample {
+            if reported.is_some() && log.room() == DiskSpace::Ample {
                 break;
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert_eq!((told, log.room()), (Some(WriteSeq(62)), DiskSpace::Ample), "inline: {}", options.inline);
+        assert_eq!(
+            (reported, log.room()),
+            (Some(WriteSeq(62)), DiskSpace::Ample),
+            "inline: {}",
+            config.inline
+        );
     }
 }
 
@@ -269,11 +274,11 @@ impl Drop for SmallDisk {
 
 /// Waits until the submitted batch is durable. Returns `false` if the batch is waiting for disk space.
 fn durable_or_full(log: &mut FileLog) -> bool {
-    const SETTLED: usize = 400;
-    let mut without_room = 0;
+    const POLLS_WITHOUT_SPACE_MAX: usize = 400;
+    let mut polls_without_space = 0;
     while poll(log).map(Result::unwrap).is_pending() {
-        without_room += usize::from(log.room() != DiskSpace::Ample);
-        if without_room > SETTLED {
+        polls_without_space += usize::from(log.room() != DiskSpace::Ample);
+        if polls_without_space > POLLS_WITHOUT_SPACE_MAX {
             return false;
         }
         std::thread::sleep(Duration::from_millis(5));
@@ -282,11 +287,11 @@ fn durable_or_full(log: &mut FileLog) -> bool {
 }
 
 #[test]
-fn a_real_disk_that_is_full_is_waited_out() {
+fn full_tmpfs_delays_writes_until_space_returns() {
     let Some(disk) = SmallDisk::mount() else { return };
     let folder = disk.0.path().join("log");
-    let options = FileLogConfig::default().segment_bytes(64 << 10);
-    let (mut log, _) = open_at(&folder, options).unwrap();
+    let config = FileLogConfig::default().segment_bytes(64 << 10);
+    let (mut log, _) = open_at(&folder, config).unwrap();
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
     let (mut last, mut waits) = (0, false);
@@ -311,5 +316,5 @@ fn a_real_disk_that_is_full_is_waited_out() {
         write(&mut log, index + 1, one_entry(index));
     }
     drop(log);
-    assert_eq!(open_at(&folder, options).unwrap().1.outline.last(), Index(last + 399));
+    assert_eq!(open_at(&folder, config).unwrap().1.outline.last(), Index(last + 399));
 }

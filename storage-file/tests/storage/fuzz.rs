@@ -16,7 +16,7 @@ use crc32c::crc32c;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::groups::host::{Host, small, snapshot_folders, write_groups};
+use crate::groups::host::{Host, small, snapshot_directories, write_groups};
 use crate::harness::*;
 
 const SHORT_RUNS: u64 = 15_000;
@@ -27,9 +27,9 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 fn files(disk: &SimulatedDisk) -> Files {
     let of = |folder: PathBuf| disk.names(&folder).into_iter().map(move |name| folder.join(name));
-    let paths = of(FOLDER.into()).chain(of(Path::new(FOLDER).join(SNAPSHOTS)));
+    let paths = of(DIRECTORY.into()).chain(of(Path::new(DIRECTORY).join(SNAPSHOTS)));
     let of_groups =
-        snapshot_folders(disk).into_iter().map(|name| Path::new(FOLDER).join(SNAPSHOTS).join(name));
+        snapshot_directories(disk).into_iter().map(|name| Path::new(DIRECTORY).join(SNAPSHOTS).join(name));
     let paths = paths.chain(of_groups.flat_map(of));
     // `LOCK` belongs to a process, and `PLACE` to the directory in which the log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
@@ -57,7 +57,7 @@ fn written(seed: u64, incarnations: usize) -> SimulatedDisk {
     disk
 }
 
-fn write_corpus(home: &Path) {
+fn write_corpus(directory: &Path) {
     let killed = SimulatedDisk::new(9);
     let (mut log, _) = open(&killed, inline_config()).unwrap();
     for (seq, batch) in batches(9, 10).into_iter().enumerate() {
@@ -86,9 +86,9 @@ fn write_corpus(home: &Path) {
         ("torn", torn),
         ("with-groups", groups),
     ] {
-        let _ = fs::remove_dir_all(home.join(name));
+        let _ = fs::remove_dir_all(directory.join(name));
         for (path, bytes) in files(&disk) {
-            let to = home.join(name).join(path.strip_prefix(FOLDER).unwrap());
+            let to = directory.join(name).join(path.strip_prefix(DIRECTORY).unwrap());
             fs::create_dir_all(to.parent().unwrap()).unwrap();
             fs::write(to, bytes).unwrap();
         }
@@ -97,14 +97,14 @@ fn write_corpus(home: &Path) {
 
 /// Loads the log directories of the corpus, sorted by name.
 fn corpus() -> Vec<(String, Files)> {
-    let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     if std::env::var("QUORATE_WRITE_CORPUS").is_ok() {
-        write_corpus(&home);
+        write_corpus(&directory);
     }
-    let mut names: Vec<PathBuf> = fs::read_dir(home).unwrap().map(|item| item.unwrap().path()).collect();
+    let mut names: Vec<PathBuf> = fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).collect();
     names.sort();
     let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
-    names.iter().map(|path| (name(path), load(path, Path::new(FOLDER)))).collect()
+    names.iter().map(|path| (name(path), load(path, Path::new(DIRECTORY)))).collect()
 }
 
 fn load(from: &Path, to: &Path) -> Files {
@@ -121,24 +121,25 @@ fn load(from: &Path, to: &Path) -> Files {
 }
 
 /// Applies one random mutation, usually within the written part of the file.
-fn mutate(bytes: &mut Vec<u8>, dice: &mut Prng) {
-    const WORTHWHILE: [u64; 8] = [0, 1, 0x7f, 0xffff, 0x7fff_ffff, u32::MAX as u64, u64::MAX - 1, u64::MAX];
+fn mutate(bytes: &mut Vec<u8>, prng: &mut Prng) {
+    const BOUNDARY_VALUES: [u64; 8] =
+        [0, 1, 0x7f, 0xffff, 0x7fff_ffff, u32::MAX as u64, u64::MAX - 1, u64::MAX];
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |at| at as u64 + 1);
-    let bound = if dice.below(8) == 0 { bytes.len() as u64 } else { used };
-    let at = dice.below(bound.max(1)) as usize;
+    let bound = if prng.below(8) == 0 { bytes.len() as u64 } else { used };
+    let at = prng.below(bound.max(1)) as usize;
     let rest = bytes.len().saturating_sub(at);
-    match dice.below(7) {
-        0 | 1 if rest > 0 => bytes[at] ^= 1 << dice.below(8),
-        2 if rest > 0 => bytes[at] = dice.below(256) as u8,
+    match prng.below(7) {
+        0 | 1 if rest > 0 => bytes[at] ^= 1 << prng.below(8),
+        2 if rest > 0 => bytes[at] = prng.below(256) as u8,
         3 if rest >= 16 => {
-            let (at, width) = (at.next_multiple_of(4), if dice.below(2) == 0 { 4 } else { 8 });
-            let number = WORTHWHILE[dice.below(8) as usize].to_le_bytes();
+            let (at, width) = (at.next_multiple_of(4), if prng.below(2) == 0 { 4 } else { 8 });
+            let number = BOUNDARY_VALUES[prng.below(8) as usize].to_le_bytes();
             bytes[at..at + width].copy_from_slice(&number[..width]);
         }
         4 => bytes.truncate(at),
         5 => {
-            let piece = bytes[at..at + rest.min(1 + dice.below(256) as usize)].to_vec();
-            let to = dice.below(bytes.len().max(1) as u64) as usize / 8 * 8;
+            let piece = bytes[at..at + rest.min(1 + prng.below(256) as usize)].to_vec();
+            let to = prng.below(bytes.len().max(1) as u64) as usize / 8 * 8;
             let end = bytes.len().min(to + piece.len());
             bytes[to..end].copy_from_slice(&piece[..end - to]);
         }
@@ -163,7 +164,7 @@ pub(crate) fn put_crc(bytes: &mut [u8], at: usize, covered: &[&[u8]]) -> u32 {
 
 /// Recomputes the checksums of a run of entries as far as the run can be parsed, regardless of entry kind. Returns the concatenated
 /// checksums.
-fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
+fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
     let mut checksums = Vec::new();
     if payload.len() < 72 {
         return checksums;
@@ -189,7 +190,7 @@ fn seal_entries(payload: &mut [u8]) -> Vec<u8> {
 
 /// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations reach the code behind the checksum
 /// checks. Follows `docs/log-format.md`.
-pub(crate) fn seal(bytes: &mut [u8]) {
+pub(crate) fn fix_checksums(bytes: &mut [u8]) {
     // Skip spares.
     if bytes.len() < 4096 || bytes[..4] != *b"QRMW" {
         return;
@@ -216,7 +217,7 @@ pub(crate) fn seal(bytes: &mut [u8]) {
             }
             let guarded = if bytes[operation] == 1 { len.min(72) } else { len };
             if !is_alone {
-                let checksums = seal_entries(&mut bytes[payload..payload + len]);
+                let checksums = fix_entry_checksums(&mut bytes[payload..payload + len]);
                 let has_own = bytes[operation + 1] != 0;
                 let bodies = bytes[payload + guarded..payload + len].to_vec();
                 put_crc(bytes, operation + 12, &[if has_own { &checksums } else { &bodies }]);
@@ -238,20 +239,20 @@ pub(crate) fn seal(bytes: &mut [u8]) {
 
 /// Outcome of opening a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Came {
+enum Outcome {
     Opened,
     Refused,
 }
 
 /// Opens a log as a single node and reads all of it. Asserts that a rejected log is unchanged, and that an accepted log reopens with the
 /// same content.
-fn read(disk: &SimulatedDisk) -> Came {
+fn read(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
     let (log, recovered) = match open(disk, inline_config()) {
         Ok(opened) => opened,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
             assert!(files(disk) == before, "a log that is refused is left as it is");
-            return Came::Refused;
+            return Outcome::Refused;
         }
         Err(error) => panic!("{error:?}"),
     };
@@ -264,18 +265,18 @@ fn read(disk: &SimulatedDisk) -> Came {
     let (log, again) = open(disk, inline_config()).unwrap();
     assert_eq!(again.outline, recovered.outline, "what was accepted once is accepted again");
     assert_eq!(read_all(&log).ok(), entries.ok());
-    Came::Opened
+    Outcome::Opened
 }
 
 /// Checks a log like [`read`], but as a host. Also asserts that every group's log can be removed, and that its successor gets another
 /// store ID.
-fn read_groups(disk: &SimulatedDisk) -> Came {
+fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
-    let mut host = match Host::open_in(disk.folder(FOLDER), small()) {
+    let mut host = match Host::open_in(disk.folder(DIRECTORY), small()) {
         Ok(host) => host,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
             assert!(files(disk) == before, "a log that is refused is left as it is");
-            return Came::Refused;
+            return Outcome::Refused;
         }
         Err(error) => panic!("{error:?}"),
     };
@@ -299,27 +300,27 @@ fn read_groups(disk: &SimulatedDisk) -> Came {
             assert_ne!(host.restart(group).store, store);
         }
     }
-    Came::Opened
+    Outcome::Opened
 }
 
 /// Reads the corpus directory `name` as a host or as a single node, depending on which wrote it.
-fn read_as(name: &str, disk: &SimulatedDisk) -> Came {
+fn read_as(name: &str, disk: &SimulatedDisk) -> Outcome {
     if name == "with-groups" { read_groups(disk) } else { read(disk) }
 }
 
 #[test]
-fn the_corpus_is_read_as_it_was_meant() {
+fn fuzz_corpus_unmodified_opens() {
     let read: Vec<_> =
         corpus().iter().map(|(name, files)| (name.clone(), read_as(name, &disk_with(files)))).collect();
     let names = ["closed", "compacted", "killed", "torn", "with-groups"];
-    assert_eq!(read, names.map(|name| (name.to_owned(), Came::Opened)));
+    assert_eq!(read, names.map(|name| (name.to_owned(), Outcome::Opened)));
     let (_, torn) = &corpus()[3];
     assert_eq!(open(&disk_with(torn), inline_config()).unwrap().1.notes.len(), 1);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn no_mutation_of_the_corpus_does_harm() {
+fn fuzz_mutated_corpus_opens_or_is_rejected() {
     let corpus = corpus();
     let disks: Vec<_> = corpus.iter().map(|(_, files)| disk_with(files)).collect();
     let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
@@ -328,22 +329,22 @@ fn no_mutation_of_the_corpus_does_harm() {
     let (begin, mut run, mut opened) = (Instant::now(), from, 0_u64);
     while long.map_or(run - from < SHORT_RUNS, |long| begin.elapsed() < long) {
         // Seed with the run number, so that the number reproduces the run.
-        let mut dice = Prng(run);
-        let which = dice.below(corpus.len() as u64) as usize;
+        let mut prng = Prng(run);
+        let which = prng.below(corpus.len() as u64) as usize;
         let disk = disks[which].fork(run);
-        for _ in 0..=dice.below(3) {
+        for _ in 0..=prng.below(3) {
             let paths = &corpus[which].1;
-            let path = paths.keys().nth(dice.below(paths.len() as u64) as usize).unwrap();
-            let sealed = dice.below(4) > 0;
+            let path = paths.keys().nth(prng.below(paths.len() as u64) as usize).unwrap();
+            let fixes_checksums = prng.below(4) > 0;
             disk.damage(path, |bytes| {
-                (0..=dice.below(3)).for_each(|_| mutate(bytes, &mut dice));
-                if sealed && path.extension().is_some_and(|extension| extension == "wal") {
-                    seal(bytes);
+                (0..=prng.below(3)).for_each(|_| mutate(bytes, &mut prng));
+                if fixes_checksums && path.extension().is_some_and(|extension| extension == "wal") {
+                    fix_checksums(bytes);
                 }
             });
         }
         match catch_unwind(AssertUnwindSafe(|| read_as(&corpus[which].0, &disk))) {
-            Ok(came) => opened += u64::from(came == Came::Opened),
+            Ok(outcome) => opened += u64::from(outcome == Outcome::Opened),
             Err(panic) => {
                 println!("run {run}, of {}", corpus[which].0);
                 resume_unwind(panic);
@@ -357,12 +358,12 @@ fn no_mutation_of_the_corpus_does_harm() {
 }
 
 #[test]
-fn a_sound_log_that_is_sealed_again_is_read_as_before() {
+fn fuzz_checksum_fixer_keeps_intact_log_readable() {
     for (name, files) in &corpus()[..3] {
         let disk = disk_with(files);
         let (_, recovered) = open(&disk.fork(1), inline_config()).unwrap();
         for path in files.keys().filter(|path| path.extension().is_some_and(|it| it == "wal")) {
-            disk.damage(path, |bytes| seal(bytes));
+            disk.damage(path, |bytes| fix_checksums(bytes));
         }
         let (log, again) = open(&disk, inline_config()).unwrap();
         assert_eq!(again.outline, recovered.outline, "{name}");

@@ -65,7 +65,7 @@ fn write(path: &Path) {
 }
 
 #[test]
-fn golden_folders_of_every_version_are_read_as_they_were_meant() {
+fn golden_logs_of_every_version_match_description() {
     if let Ok(version) = std::env::var("QUORATE_WRITE_GOLDEN") {
         let has_groups = version.ends_with("groups");
         if has_groups {
@@ -76,42 +76,42 @@ fn golden_folders_of_every_version_are_read_as_they_were_meant() {
         // These files are specific to the directory in which they were written.
         ["LOCK", "PLACE"].iter().for_each(|name| std::fs::remove_file(folder(&version).join(name)).unwrap());
         let scratch = tempfile::tempdir().unwrap();
-        copy_folder(&folder(&version), scratch.path());
-        let meant = if has_groups { describe_groups(scratch.path()) } else { describe(scratch.path()) };
-        std::fs::write(folder(&version).with_extension("txt"), meant).unwrap();
+        copy_directory(&folder(&version), scratch.path());
+        let expected = if has_groups { describe_groups(scratch.path()) } else { describe(scratch.path()) };
+        std::fs::write(folder(&version).with_extension("txt"), expected).unwrap();
     }
     for version in ["v2", "v3", "v4", "v5"] {
         let scratch = tempfile::tempdir().unwrap();
-        copy_folder(&folder(version), scratch.path());
-        let meant = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
+        copy_directory(&folder(version), scratch.path());
+        let expected = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
         // The first open continues the log in the current format, and the second open reads the result.
         for _ in 0..2 {
-            assert_eq!(describe(scratch.path()), meant, "{version}");
+            assert_eq!(describe(scratch.path()), expected, "{version}");
         }
-        assert!(meant.lines().count() > 20, "{version}");
+        assert!(expected.lines().count() > 20, "{version}");
     }
 }
 
 #[test]
-fn the_golden_folder_of_a_host_is_read_as_it_was_meant() {
+fn golden_shared_log_matches_description() {
     let scratch = tempfile::tempdir().unwrap();
-    copy_folder(&folder("v6-groups"), scratch.path());
-    let meant = std::fs::read_to_string(folder("v6-groups.txt")).unwrap();
+    copy_directory(&folder("v6-groups"), scratch.path());
+    let expected = std::fs::read_to_string(folder("v6-groups.txt")).unwrap();
     for _ in 0..2 {
-        assert_eq!(describe_groups(scratch.path()), meant);
+        assert_eq!(describe_groups(scratch.path()), expected);
     }
-    assert_eq!(meant.matches("group ").count(), 5);
+    assert_eq!(expected.matches("group ").count(), 5);
 }
 
 #[test]
-fn the_folder_of_a_single_node_of_every_version_opens_as_a_host_with_group_0() {
+fn golden_single_logs_open_as_shared_log_with_group_0() {
     for version in ["v2", "v3", "v4", "v5"] {
         let scratch = tempfile::tempdir().unwrap();
-        copy_folder(&folder(version), scratch.path());
-        let meant = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
+        copy_directory(&folder(version), scratch.path());
+        let expected = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
         let as_host = describe_groups(scratch.path());
         let store = open_at(scratch.path(), inline_config()).unwrap().1.store;
-        assert_eq!(as_host, format!("group 0, store {store}\n{meant}"), "{version}");
+        assert_eq!(as_host, format!("group 0, store {store}\n{expected}"), "{version}");
         // Group 0 keeps its content after another group has caused the old segments to be removed.
         Host::at(scratch.path()).churn(1, 150);
         assert!(!scratch.path().join("0000000000000014.wal").exists(), "{version}");

@@ -21,7 +21,7 @@ use quorate_storage_file::{FileLog, FileLogConfig};
 use testkit::conformance::Model;
 
 /// Path of the log under test on the simulated disk.
-pub(crate) const FOLDER: &str = "/node-1";
+pub(crate) const DIRECTORY: &str = "/node-1";
 
 pub(crate) fn identity() -> Identity {
     Identity {
@@ -46,36 +46,36 @@ pub(crate) fn threaded_config() -> FileLogConfig {
 pub(crate) type Opened = Result<(FileLog, Recovered), StorageError>;
 
 /// Opens and attaches the log on a simulated disk.
-pub(crate) fn open(disk: &SimulatedDisk, options: FileLogConfig) -> Opened {
-    open_in(disk.folder(FOLDER), options)
+pub(crate) fn open(disk: &SimulatedDisk, config: FileLogConfig) -> Opened {
+    open_in(disk.folder(DIRECTORY), config)
 }
 
 /// Opens and attaches the log in `folder`.
-pub(crate) fn open_in(folder: Arc<dyn Folder>, options: FileLogConfig) -> Opened {
-    attached(FileLog::open_in_with_config(folder, options)?)
+pub(crate) fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Opened {
+    attached(FileLog::open_in_with_config(folder, config)?)
 }
 
 /// Opens and attaches the log in a real directory.
-pub(crate) fn open_at(path: &Path, options: FileLogConfig) -> Opened {
-    attached(FileLog::open_with_config(path, options)?)
+pub(crate) fn open_at(path: &Path, config: FileLogConfig) -> Opened {
+    attached(FileLog::open_with_config(path, config)?)
 }
 
 /// Opens and attaches the log on a simulated disk, with the faults of `plan`.
-pub(crate) fn open_faulty(disk: &SimulatedDisk, plan: &FaultPlan, options: FileLogConfig) -> Opened {
-    open_in(plan.over(disk.folder(FOLDER)), options)
+pub(crate) fn open_faulty(disk: &SimulatedDisk, plan: &FaultPlan, config: FileLogConfig) -> Opened {
+    open_in(plan.over(disk.folder(DIRECTORY)), config)
 }
 
 /// Creates a log on a new simulated disk.
-pub(crate) fn new_log(seed: u64, options: FileLogConfig) -> (SimulatedDisk, FileLog) {
+pub(crate) fn new_log(seed: u64, config: FileLogConfig) -> (SimulatedDisk, FileLog) {
     let disk = SimulatedDisk::new(seed);
-    let (log, _) = open(&disk, options).unwrap();
+    let (log, _) = open(&disk, config).unwrap();
     (disk, log)
 }
 
 /// Creates a log on a new simulated disk, with an empty fault plan.
-pub(crate) fn new_faulty_log(seed: u64, options: FileLogConfig) -> (SimulatedDisk, FaultPlan, FileLog) {
+pub(crate) fn new_faulty_log(seed: u64, config: FileLogConfig) -> (SimulatedDisk, FaultPlan, FileLog) {
     let (disk, plan) = (SimulatedDisk::new(seed), FaultPlan::default());
-    let (log, _) = open_faulty(&disk, &plan, options).unwrap();
+    let (log, _) = open_faulty(&disk, &plan, config).unwrap();
     (disk, plan, log)
 }
 
@@ -85,13 +85,13 @@ fn attached(mut log: FileLog) -> Opened {
 }
 
 /// Returns the log's directory with a listener that is called before each file operation. The listener may block or panic.
-pub(crate) fn listened_to(
+pub(crate) fn with_listener(
     disk: &SimulatedDisk,
     listener: impl Fn(Operation, &str) + Send + Sync + 'static,
 ) -> Arc<dyn Folder> {
     let plan = FaultPlan::default();
     plan.listen(listener);
-    plan.over(disk.folder(FOLDER))
+    plan.over(disk.folder(DIRECTORY))
 }
 
 /// Schedules a power failure during the n-th operation from now. Returns the absolute number of that operation.
@@ -103,22 +103,22 @@ pub(crate) fn power_fails_in(disk: &SimulatedDisk, operations: u64) -> u64 {
 
 /// Returns the path of the segment `seq`.
 pub(crate) fn segment(seq: u64) -> PathBuf {
-    Path::new(FOLDER).join(format!("{seq:016x}.wal"))
+    Path::new(DIRECTORY).join(format!("{seq:016x}.wal"))
 }
 
 /// Returns the paths of all segment files, oldest first, including segment 1 and the spare.
 pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
-    let names = disk.names(FOLDER).into_iter().filter(|name| name.strip_suffix(".wal").is_some());
-    names.map(|name| Path::new(FOLDER).join(name)).collect()
+    let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".wal").is_some());
+    names.map(|name| Path::new(DIRECTORY).join(name)).collect()
 }
 
 /// Copies a directory recursively. Ignores files that disappear meanwhile, as files of an open log may.
-pub(crate) fn copy_folder(from: &Path, to: &Path) {
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for item in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(item.file_name());
         if item.path().is_dir() {
-            copy_folder(&item.path(), &target);
+            copy_directory(&item.path(), &target);
         } else {
             drop(std::fs::copy(item.path(), target));
         }
@@ -185,7 +185,7 @@ pub(crate) fn assert_holds(
 ) -> usize {
     let opened = open(disk, inline_config()).map_err(|error| error.to_string());
     let found = opened.and_then(|(log, recovered)| check(&log, &recovered, batches, acked));
-    found.unwrap_or_else(|error| panic!("{when}: {error} {:?}", disk.names(FOLDER)))
+    found.unwrap_or_else(|error| panic!("{when}: {error} {:?}", disk.names(DIRECTORY)))
 }
 
 /// Returns the length of the prefix of `batches` that an open log holds. Fails unless the prefix has at least `acked` batches.
@@ -240,23 +240,23 @@ pub(crate) fn compact(upto: u64, round: u64) -> Op {
 /// Generates `count` random batches, including some that no engine would write: holes, overwrites, truncations, compactions and
 /// watermarks.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
-    let mut dice = Prng(seed);
+    let mut prng = Prng(seed);
     let (mut last, mut round, mut compacted) = (0, 1, 0);
     let mut batch_of = |_| {
         let mut batch = Batch::new();
-        match dice.below(12) {
+        match prng.below(12) {
             0 => batch.push(Op::Watermark(Index(last))),
             1 => {
                 round += 1;
                 batch.push(hard_state(round));
             }
             2 if last > compacted + 1 => {
-                last -= dice.below(last - compacted).min(3);
+                last -= prng.below(last - compacted).min(3);
                 batch.push(Op::TruncateFrom(Index(last + 1)));
                 round += 1;
             }
             3 if last > compacted + 4 => {
-                compacted += 1 + dice.below(last - compacted - 1);
+                compacted += 1 + prng.below(last - compacted - 1);
                 let (index, generation) = (Index(compacted), Generation::new(round, NodeId(1)));
                 let membership = Membership::of_voters([NodeId(1)]).expect("a few members");
                 batch.push(Op::SnapshotMark(SnapshotMark { index, generation, membership }));
@@ -267,16 +267,16 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
                 batch.push(Op::Put(membership_entry(last, round)));
             }
             5 => {
-                let hole = last + 2 + dice.below(3);
+                let hole = last + 2 + prng.below(3);
                 batch.push(Op::Put(entry(hole, round, 10)));
                 last = hole;
             }
             6 => batch.push(Op::Put(entry(last.max(1), round, 33))),
             _ => {}
         }
-        for _ in 0..dice.below(4) {
+        for _ in 0..prng.below(4) {
             last += 1;
-            batch.push(Op::Put(entry(last, round, dice.below(700) as usize)));
+            batch.push(Op::Put(entry(last, round, prng.below(700) as usize)));
         }
         batch
     };

@@ -12,7 +12,7 @@ use crate::harness::*;
 
 /// The log continues in its current segment, and rotates once files and directories can be opened again.
 #[test]
-fn too_many_open_files_stop_nothing() {
+fn too_many_open_files_only_delays_rotation() {
     const TOO_MANY: Failure = Failure::Code(24);
     for operation in [Operation::Name, Operation::FolderSync] {
         let (disk, plan, mut log) = new_faulty_log(1, inline_config());
@@ -67,7 +67,7 @@ fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) ->
 
 #[test]
 #[ignore = "takes long"]
-fn a_failed_write_sync_or_name_at_any_place_loses_nothing_that_was_acknowledged() {
+fn io_error_at_any_operation_keeps_acknowledged_batches() {
     for power_fails in [false, true] {
         for (operation, failure, least) in [
             (Operation::Write, Failure::Error(ErrorKind::Other), 30),
@@ -86,7 +86,7 @@ fn a_failed_write_sync_or_name_at_any_place_loses_nothing_that_was_acknowledged(
 }
 
 #[test]
-fn a_failed_read_is_an_error_and_changes_nothing() {
+fn read_error_during_open_fails_and_loses_nothing() {
     let batches = batches(22, 40);
     let (disk, mut log) = new_log(22, inline_config());
     let (acked, failure) = write_each(&mut log, 1, &batches);
@@ -108,7 +108,7 @@ fn a_failed_read_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
+fn transient_bit_flip_is_detected_by_open_and_reads() {
     let batches = batches(23, 40);
     let (disk, mut log) = new_log(23, inline_config());
     let (acked, _) = write_each(&mut log, 1, &batches);
@@ -136,7 +136,7 @@ fn a_bit_flipped_on_its_way_from_the_disk_is_noticed_by_open_and_by_readers() {
 }
 
 #[test]
-fn a_reader_hands_on_the_errors_of_the_disk() {
+fn reader_returns_io_errors() {
     let (_, plan, mut log) = new_faulty_log(24, inline_config());
     write_entries(&mut log, 1..=1, 50);
     plan.fail(Operation::Read, 1, Failure::Error(ErrorKind::Other));

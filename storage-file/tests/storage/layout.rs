@@ -151,9 +151,9 @@ fn spare_file() -> Vec<u8> {
 }
 
 #[test]
-fn a_log_written_by_hand_from_the_page_is_read() {
+fn log_built_from_specification_is_read() {
     let disk = SimulatedDisk::new(1);
-    let folder = disk.folder(FOLDER);
+    let folder = disk.folder(DIRECTORY);
     file(&*folder, "IDENTITY", &identity_file(1));
     file(&*folder, "0000000000000001.wal", &segment_file());
     file(&*folder, "0000000000000002.wal", &spare_file());
@@ -173,35 +173,35 @@ fn a_log_written_by_hand_from_the_page_is_read() {
 }
 
 #[test]
-fn the_identity_of_a_log_says_that_it_took_the_place_of_a_damaged_one() {
+fn identity_version_2_marks_replacement_log() {
     let disk = SimulatedDisk::new(1);
-    file(&*disk.folder(FOLDER), "IDENTITY", &identity_file(2));
-    file(&*disk.folder(FOLDER), "0000000000000001.wal", &segment_file());
+    file(&*disk.folder(DIRECTORY), "IDENTITY", &identity_file(2));
+    file(&*disk.folder(DIRECTORY), "0000000000000001.wal", &segment_file());
     assert!(open(&disk, inline_config()).unwrap().1.is_substitute);
 }
 
 /// Encodes a select (kind 7) or remove (kind 8) operation.
-fn of_log(kind: u8, group: u32, number: u64) -> Vec<u8> {
+fn log_op(kind: u8, group: u32, number: u64) -> Vec<u8> {
     operation(kind, &[&group.to_le_bytes()[..], &number.to_le_bytes()].concat())
 }
 
-fn disk_of_a_host(batches: &[&[Vec<u8>]]) -> SimulatedDisk {
+fn shared_log_disk(batches: &[&[Vec<u8>]]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
-    file(&*disk.folder(FOLDER), "IDENTITY", &identity_file(1));
-    file(&*disk.folder(FOLDER), "0000000000000001.wal", &segment_of(6, batches));
+    file(&*disk.folder(DIRECTORY), "IDENTITY", &identity_file(1));
+    file(&*disk.folder(DIRECTORY), "0000000000000001.wal", &segment_of(6, batches));
     disk
 }
 
 #[test]
-fn the_logs_of_a_host_written_by_hand_from_the_page_are_read() {
+fn shared_log_built_from_specification_is_read() {
     let vote = |text: &str| operation(2, text.as_bytes());
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
-    let mut host = Host::on(&disk_of_a_host(&[
-        &[of_log(7, 5, 0), vote("of 5"), entries.clone(), of_log(7, 6, 0), vote("removed"), entries],
+    let mut host = Host::on(&shared_log_disk(&[
+        &[log_op(7, 5, 0), vote("of 5"), entries.clone(), log_op(7, 6, 0), vote("removed"), entries],
         &[vote("overwritten")],
-        &[of_log(8, 6, 1), vote("of 0")],
-        &[of_log(7, 6, 1), of_log(7, 0, 0), operation(6, &9_u64.to_le_bytes())],
-        &[of_log(8, 0, 4)],
+        &[log_op(8, 6, 1), vote("of 0")],
+        &[log_op(7, 6, 1), log_op(7, 0, 0), operation(6, &9_u64.to_le_bytes())],
+        &[log_op(8, 0, 4)],
     ]));
     assert_eq!(host.groups(), [0, 5, 6]);
     for (group, number, vote) in [(0, 0, Some("of 0")), (5, 0, Some("of 5")), (6, 1, None), (7, 4, None)] {
@@ -215,24 +215,24 @@ fn the_logs_of_a_host_written_by_hand_from_the_page_are_read() {
 
 /// The writer never reuses a log number, but even then the index must not keep entries that the summary lacks.
 #[test]
-fn a_log_that_is_removed_and_selected_again_is_empty() {
+fn log_removed_and_reselected_is_empty() {
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
     let mut host =
-        Host::on(&disk_of_a_host(&[&[of_log(7, 5, 0), entries, of_log(8, 5, 1), of_log(7, 5, 0)]]));
+        Host::on(&shared_log_disk(&[&[log_op(7, 5, 0), entries, log_op(8, 5, 1), log_op(7, 5, 0)]]));
     assert_eq!((host.restart(5).outline.last(), host.entries(5).unwrap()), (Index::ZERO, Vec::new()));
 }
 
 #[test]
-fn operations_on_logs_that_no_program_writes_are_refused() {
+fn invalid_log_operations_are_rejected() {
     for (wrong, words) in [
-        (of_log(7, 0, 1), "no log of group 0 has the number 1"),
-        (of_log(7, 5, 1 << 63), "no log of group 5 has the number"),
-        (of_log(8, 5, u64::MAX), "no log of group 5 has the number"),
+        (log_op(7, 0, 1), "no log of group 0 has the number 1"),
+        (log_op(7, 5, 1 << 63), "no log of group 5 has the number"),
+        (log_op(8, 5, u64::MAX), "no log of group 5 has the number"),
         (operation(7, &[0; 11]), "shorter than its kind requires"),
         (operation(8, &[0; 13]), "longer than its kind allows"),
         (operation(9, &[0; 12]), "written by a newer version"),
     ] {
-        let refusal = Host::open_in(disk_of_a_host(&[&[wrong]]).folder(FOLDER), small()).err().unwrap();
+        let refusal = Host::open_in(shared_log_disk(&[&[wrong]]).folder(DIRECTORY), small()).err().unwrap();
         assert!(refusal.to_string().contains(words), "{refusal}");
     }
 }

@@ -42,10 +42,10 @@ fn next_index(batches: &[Batch]) -> u64 {
 }
 
 /// Writes random batches until the log has `count` segments.
-fn grow(disk: &SimulatedDisk, log: &mut FileLog, batches: &mut Vec<Batch>, count: usize, dice: &mut Prng) {
+fn grow(disk: &SimulatedDisk, log: &mut FileLog, batches: &mut Vec<Batch>, count: usize, prng: &mut Prng) {
     let mut first = next_index(batches);
     while segments(disk).len() < count {
-        let mut batch = put([first, first + 1].map(|index| entry(index, 1, 20 + dice.below(300) as usize)));
+        let mut batch = put([first, first + 1].map(|index| entry(index, 1, 20 + prng.below(300) as usize)));
         if batches.len().is_multiple_of(5) {
             batch.push(hard_state(first));
         }
@@ -79,13 +79,13 @@ impl Subject {
             (false, Files::New) => inline_config().segment_bytes,
         };
         let (mut log, _) = open(&disk, inline_config().segment_bytes(segment_bytes)).unwrap();
-        let (mut batches, mut dice) = (Vec::new(), Prng(3));
+        let (mut batches, mut prng) = (Vec::new(), Prng(3));
         if files == Files::Used {
-            grow(&disk, &mut log, &mut batches, 8, &mut dice);
+            grow(&disk, &mut log, &mut batches, 8, &mut prng);
             let compact = compact(2 * batches.len() as u64, 1);
             write_next(&mut log, &mut batches, [compact].into_iter().collect());
         }
-        grow(&disk, &mut log, &mut batches, 5, &mut dice);
+        grow(&disk, &mut log, &mut batches, 5, &mut prng);
         let segments = segments(&disk);
         let last = disk.bytes(&segments[segments.len() - 2]).unwrap();
         let has_leftovers =
@@ -155,19 +155,19 @@ fn flip_bits(files: Files) {
 
 #[test]
 #[ignore = "takes long"]
-fn a_bit_flipped_at_any_byte() {
+fn bit_flip_in_new_files_loses_nothing_silently() {
     flip_bits(Files::New);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_bit_flipped_at_any_byte_of_files_used_before() {
+fn bit_flip_in_recycled_files_loses_nothing_silently() {
     flip_bits(Files::Used);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_file_cut_at_any_byte() {
+fn truncated_segment_loses_nothing_silently() {
     for files in [Files::New, Files::Used] {
         let marked = run(files, true, 1, Vec::truncate);
         assert!(marked.cut == 0 && marked.refused > 20_000, "{marked:?}");
@@ -178,7 +178,7 @@ fn a_file_cut_at_any_byte() {
 }
 
 #[test]
-fn a_sector_or_a_page_of_zeros_at_any_place() {
+fn zeroed_sector_or_page_loses_nothing_silently() {
     for files in [Files::New, Files::Used] {
         for (bytes_zeroed, killed_too) in [(512, true), (4096, false)] {
             let zero = |bytes: &mut Vec<u8>, at: usize| {
@@ -200,14 +200,15 @@ fn a_sector_or_a_page_of_zeros_at_any_place() {
 /// Bytes after the end of a closed log are stale data. After the end of a log that was not closed, they may be a torn batch. The warning
 /// names a torn batch only if a batch header shows that.
 #[test]
-fn what_may_have_been_cut_from_a_file_used_before_is_reported() {
-    for (marked, said) in [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))] {
+fn possible_torn_tail_in_recycled_file_is_reported() {
+    for (marked, message) in [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))]
+    {
         let subject = Subject::new(Files::Used, marked);
         let (log, recovered) = open(&subject.disk, inline_config()).unwrap();
         check(&log, &recovered, &subject.batches, subject.batches.len()).unwrap();
         let notes = recovered.notes;
-        assert_eq!(notes.len(), usize::from(said.is_some()), "{notes:?}");
-        assert!(said.is_none_or(|said| notes[0].contains(said)), "{notes:?}");
+        assert_eq!(notes.len(), usize::from(message.is_some()), "{notes:?}");
+        assert!(message.is_none_or(|message| notes[0].contains(message)), "{notes:?}");
     }
     // A batch with an intact header is reported as torn.
     let subject = Subject::new(Files::Used, false);

@@ -11,12 +11,12 @@ use crate::harness::*;
 fn refusal(disk: &SimulatedDisk, change: impl FnOnce(&mut Identity)) -> StorageError {
     let mut identity = identity();
     change(&mut identity);
-    let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), inline_config()).unwrap();
+    let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), inline_config()).unwrap();
     log.attach(&identity).unwrap_err()
 }
 
 #[test]
-fn a_log_of_another_cluster_node_or_engine_is_refused_with_a_remedy() {
+fn log_of_other_cluster_node_or_engine_is_rejected_with_remedy() {
     let (disk, _) = new_log(1, inline_config());
     let before = disk.counts();
     let errors = [
@@ -34,7 +34,7 @@ fn a_log_of_another_cluster_node_or_engine_is_refused_with_a_remedy() {
 }
 
 #[test]
-fn the_store_keeps_its_number_and_another_store_has_another() {
+fn store_id_is_stable_and_unique() {
     let disk = SimulatedDisk::new(2);
     let store = open(&disk, inline_config()).unwrap().1.store;
     assert_eq!(open(&disk, inline_config()).unwrap().1.store, store);
@@ -42,7 +42,7 @@ fn the_store_keeps_its_number_and_another_store_has_another() {
 }
 
 #[test]
-fn a_segment_of_another_store_is_refused() {
+fn segment_of_other_store_is_rejected() {
     let (ours, theirs) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
     drop(open(&ours, inline_config()).unwrap());
     drop(open(&theirs, inline_config()).unwrap());
@@ -52,7 +52,7 @@ fn a_segment_of_another_store_is_refused() {
 }
 
 #[test]
-fn a_second_opener_is_kept_out_until_the_first_has_gone() {
+fn second_open_fails_until_first_log_is_dropped() {
     let folder = tempfile::tempdir().unwrap();
     let log = FileLog::open(folder.path()).unwrap();
     assert!(matches!(FileLog::open(folder.path()), Err(StorageError::Locked { .. })));
@@ -67,9 +67,9 @@ fn a_second_opener_is_kept_out_until_the_first_has_gone() {
 }
 
 #[test]
-fn nothing_is_written_before_attach_and_attach_is_called_once() {
+fn submit_before_attach_and_second_attach_fail() {
     let disk = SimulatedDisk::new(6);
-    let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), inline_config()).unwrap();
+    let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), inline_config()).unwrap();
     assert!(matches!(log.submit(WriteSeq(1), Batch::new()), Err(StorageError::Unsupported { .. })));
     assert_eq!(disk.counts().operations, 0);
     log.attach(&identity()).unwrap();
@@ -77,7 +77,7 @@ fn nothing_is_written_before_attach_and_attach_is_called_once() {
 }
 
 #[test]
-fn a_creation_that_the_power_cut_short_begins_anew() {
+fn creation_interrupted_by_power_loss_starts_over() {
     for power_off_at in 1..20 {
         let disk = SimulatedDisk::new(power_off_at);
         power_fails_in(&disk, power_off_at);
@@ -89,7 +89,7 @@ fn a_creation_that_the_power_cut_short_begins_anew() {
 }
 
 /// Returns the error for a log whose segment header has the writer version `writer` and the minimum reader version `reader`.
-fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
+fn version_error(writer: u8, reader: u8) -> StorageError {
     let (disk, _) = new_log(7, inline_config());
     disk.damage(segment(2), |bytes| {
         for at in [0, 2048] {
@@ -102,10 +102,10 @@ fn refusal_of_version(writer: u8, reader: u8) -> StorageError {
 }
 
 #[test]
-fn a_newer_format_and_one_that_was_given_up_are_refused_as_such() {
-    let newer = refusal_of_version(7, 7);
+fn newer_and_obsolete_format_versions_are_rejected() {
+    let newer = version_error(7, 7);
     assert!(matches!(newer, StorageError::Version { found: 7, supported: 6, .. }), "{newer}");
-    let older = refusal_of_version(1, 1);
+    let older = version_error(1, 1);
     assert!(matches!(older, StorageError::Version { found: 1, oldest: 2, .. }), "{older}");
     assert!(older.to_string().ends_with("reads version 2 and later, use the one that wrote it"), "{older}");
 }

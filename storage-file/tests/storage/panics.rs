@@ -14,41 +14,41 @@ use crate::harness::*;
 use crate::snapshots;
 
 /// Opens a log with one entry. While the returned flag is set, the operation `at` panics on files whose name ends with `suffix`.
-fn breaking(
+fn open_panicking(
     disk: &SimulatedDisk,
-    options: FileLogConfig,
+    config: FileLogConfig,
     at: Operation,
-    ending: &'static str,
+    suffix: &'static str,
 ) -> (FileLog, Arc<AtomicBool>) {
-    let breaks = Arc::new(AtomicBool::new(false));
-    let broken = breaks.clone();
-    let folder = listened_to(disk, move |operation, name| {
+    let panics = Arc::new(AtomicBool::new(false));
+    let broken = panics.clone();
+    let folder = with_listener(disk, move |operation, name| {
         assert!(
-            !(operation == at && name.ends_with(ending) && broken.load(Ordering::SeqCst)),
+            !(operation == at && name.ends_with(suffix) && broken.load(Ordering::SeqCst)),
             "the driver has a bug"
         );
     });
-    let (mut log, _) = open_in(folder, options).unwrap();
+    let (mut log, _) = open_in(folder, config).unwrap();
     write_entries(&mut log, 1..=1, 50);
-    (log, breaks)
+    (log, panics)
 }
 
 /// Asserts that `result` is an error with the injected panic's message.
-fn names_the_cause<T>(result: Result<T, StorageError>) {
-    let told = result.err().expect("it cannot succeed").to_string();
-    assert!(told.contains("the driver has a bug"), "{told}");
+fn assert_reports_panic<T>(result: Result<T, StorageError>) {
+    let reported = result.err().expect("it cannot succeed").to_string();
+    assert!(reported.contains("the driver has a bug"), "{reported}");
 }
 
 #[test]
-fn a_panic_while_the_log_is_written_ends_it_with_the_cause() {
-    for options in [threaded_config(), inline_config()] {
+fn panic_in_write_fails_log_with_cause() {
+    for config in [threaded_config(), inline_config()] {
         let disk = SimulatedDisk::new(41);
-        let (mut log, breaks) = breaking(&disk, options, Operation::Sync, "");
-        breaks.store(true, Ordering::SeqCst);
+        let (mut log, panics) = open_panicking(&disk, config, Operation::Sync, "");
+        panics.store(true, Ordering::SeqCst);
         log.submit(WriteSeq(2), put([entry(2, 1, 50)])).unwrap();
-        names_the_cause(durable(&mut log));
+        assert_reports_panic(durable(&mut log));
         assert!(matches!(log.submit(WriteSeq(3), put([entry(3, 1, 50)])), Err(StorageError::Poisoned)));
-        breaks.store(false, Ordering::SeqCst);
+        panics.store(false, Ordering::SeqCst);
         drop(log);
         // The lock is released, and the acknowledged entry is intact.
         assert!(open(&disk, inline_config()).unwrap().1.outline.last() >= Index(1));
@@ -56,61 +56,61 @@ fn a_panic_while_the_log_is_written_ends_it_with_the_cause() {
 }
 
 #[test]
-fn who_writes_and_waits_is_not_left_waiting_by_a_panic() {
+fn panic_in_submit_and_wait_returns_error() {
     let disk = SimulatedDisk::new(42);
-    let (mut log, breaks) = breaking(&disk, threaded_config(), Operation::Sync, "");
-    breaks.store(true, Ordering::SeqCst);
+    let (mut log, panics) = open_panicking(&disk, threaded_config(), Operation::Sync, "");
+    panics.store(true, Ordering::SeqCst);
     let batch = || put([entry(2, 1, 50)]);
-    names_the_cause(log.submit_and_wait(WriteSeq(2), batch()));
+    assert_reports_panic(log.submit_and_wait(WriteSeq(2), batch()));
     assert!(log.submit_and_wait(WriteSeq(3), batch()).is_err());
 }
 
 #[test]
-fn a_panic_while_entries_are_read_is_reported_and_the_next_reader_is_served() {
+fn panic_in_read_fails_only_that_read() {
     let disk = SimulatedDisk::new(43);
-    let (log, breaks) = breaking(&disk, threaded_config(), Operation::Read, "");
-    breaks.store(true, Ordering::SeqCst);
-    names_the_cause(read_all(&log));
-    breaks.store(false, Ordering::SeqCst);
+    let (log, panics) = open_panicking(&disk, threaded_config(), Operation::Read, "");
+    panics.store(true, Ordering::SeqCst);
+    assert_reports_panic(read_all(&log));
+    panics.store(false, Ordering::SeqCst);
     assert_eq!(read_all(&log).unwrap().len(), 1);
 }
 
 #[test]
-fn a_panic_while_a_snapshot_is_written_is_reported_and_the_next_one_is_written() {
+fn panic_in_snapshot_write_fails_only_that_snapshot() {
     let disk = SimulatedDisk::new(44);
-    let (log, breaks) = breaking(&disk, threaded_config(), Operation::Write, "0.new");
-    breaks.store(true, Ordering::SeqCst);
-    names_the_cause(snapshots::write(&log, 1, b"state"));
-    breaks.store(false, Ordering::SeqCst);
+    let (log, panics) = open_panicking(&disk, threaded_config(), Operation::Write, "0.new");
+    panics.store(true, Ordering::SeqCst);
+    assert_reports_panic(snapshots::write(&log, 1, b"state"));
+    panics.store(false, Ordering::SeqCst);
     snapshots::write(&log, 1, b"state").unwrap();
     assert!(snapshots::latest(&log).unwrap().is_some());
 }
 
 /// No request waits for the preallocation thread, but without that thread the log would stall at the end of a segment.
 #[test]
-fn a_panic_in_the_background_ends_the_log_with_the_cause() {
+fn panic_in_preallocation_fails_log_with_cause() {
     let disk = SimulatedDisk::new(45);
-    let (mut log, breaks) = breaking(&disk, threaded_config(), Operation::Write, ".new");
-    breaks.store(true, Ordering::SeqCst);
+    let (mut log, panics) = open_panicking(&disk, threaded_config(), Operation::Write, ".new");
+    panics.store(true, Ordering::SeqCst);
     for index in 2..1000 {
         if log.submit(WriteSeq(index), put([entry(index, 1, 900)])).is_err() {
             break;
         }
         match durable(&mut log) {
             Ok(_) => {}
-            failed => return names_the_cause(failed),
+            failed => return assert_reports_panic(failed),
         }
     }
-    names_the_cause(durable(&mut log));
+    assert_reports_panic(durable(&mut log));
 }
 
 /// Removing a file of many GB is slow, and must not block the runtime.
 #[test]
-fn who_gives_up_a_snapshot_does_not_wait_until_its_file_is_removed() {
+fn dropped_snapshot_writer_removes_file_in_background() {
     let disk = SimulatedDisk::new(46);
     let removed_by: Arc<Mutex<Vec<ThreadId>>> = Arc::default();
     let removed = removed_by.clone();
-    let folder = listened_to(&disk, move |operation, name| {
+    let folder = with_listener(&disk, move |operation, name| {
         if operation == Operation::Name && name.starts_with("0000000000000001.0") {
             removed.lock().unwrap().push(thread::current().id());
         }

@@ -12,12 +12,12 @@ const BLOCK: usize = 256 << 10;
 /// Snapshot length in bytes: 2 full blocks and a short block.
 const LEN: usize = 2 * BLOCK + 1000;
 
-fn delivery(index: u64, store: u128, len: usize) -> IncomingSnapshot {
+fn incoming(index: u64, store: u128, len: usize) -> IncomingSnapshot {
     IncomingSnapshot { mark: mark(index), store: StoreId(store), len: len as u64 }
 }
 
-fn receive(log: &FileLog, delivery: &IncomingSnapshot) -> Box<dyn SnapshotWriter> {
-    block_on(log.snapshots().receive(delivery)).unwrap()
+fn receive(log: &FileLog, incoming: &IncomingSnapshot) -> Box<dyn SnapshotWriter> {
+    block_on(log.snapshots().receive(incoming)).unwrap()
 }
 
 /// Appends `content` from the writer's current length up to the offset `upto`.
@@ -31,57 +31,57 @@ fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Resul
 }
 
 /// Returns a disk whose log was closed after receiving the first `upto` bytes of a snapshot.
-fn received_in_part(seed: u64, delivery: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
+fn partly_received(seed: u64, incoming: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
     let (disk, log) = new_log(seed, inline_config());
-    let mut writer = receive(&log, delivery);
+    let mut writer = receive(&log, incoming);
     append(&mut *writer, content, upto).unwrap();
     drop((writer, log));
     disk
 }
 
 /// Resumes and finishes a transfer, and asserts that the snapshot equals `content`. Returns the offset at which the transfer resumed.
-fn receive_rest(log: &FileLog, delivery: &IncomingSnapshot, content: &[u8]) -> usize {
-    let mut writer = receive(log, delivery);
+fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> usize {
+    let mut writer = receive(log, incoming);
     let there = writer.len() as usize;
     append(&mut *writer, content, content.len()).unwrap();
     block_on(writer.finish()).unwrap();
     let reader = latest(log).unwrap().unwrap();
-    assert_eq!(*reader.mark(), delivery.mark);
+    assert_eq!(*reader.mark(), incoming.mark);
     assert!(read(&*reader).unwrap() == content, "{there} bytes were there, and the whole is wrong");
     there
 }
 
 #[test]
-fn a_killed_receiver_resumes_where_it_was() {
-    let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
+fn transfer_after_kill_resumes_at_last_block() {
+    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
     for (received, kept) in [(0, 0), (1000, 0), (BLOCK, BLOCK), (LEN - 1, 2 * BLOCK), (LEN, 2 * BLOCK)] {
-        for options in [inline_config(), threaded_config()] {
-            let (disk, log) = new_log(1, options);
-            let mut writer = receive(&log, &delivery);
+        for config in [inline_config(), threaded_config()] {
+            let (disk, log) = new_log(1, config);
+            let mut writer = receive(&log, &incoming);
             append(&mut *writer, &bytes, received).unwrap();
             disk.kill();
             drop((writer, log));
-            let (log, _) = open(&disk, options).unwrap();
+            let (log, _) = open(&disk, config).unwrap();
             assert!(latest(&log).unwrap().is_none(), "what is not whole is not there");
-            assert_eq!(receive_rest(&log, &delivery, &bytes), kept);
+            assert_eq!(receive_rest(&log, &incoming, &bytes), kept);
             assert_eq!(snapshot_files(&disk), 1);
         }
     }
 }
 
 #[test]
-fn a_receiver_that_stops_in_order_resumes_where_it_was() {
-    let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
-    let disk = received_in_part(2, &delivery, &bytes, BLOCK + 5);
+fn transfer_after_clean_stop_resumes_at_last_block() {
+    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let disk = partly_received(2, &incoming, &bytes, BLOCK + 5);
     let (log, _) = open(&disk, inline_config()).unwrap();
-    assert_eq!(receive_rest(&log, &delivery, &bytes), BLOCK);
+    assert_eq!(receive_rest(&log, &incoming, &bytes), BLOCK);
 }
 
 /// Index, sender and length are equal, but another generation means other bytes.
 #[test]
-fn what_came_of_another_generation_is_not_gone_on_with() {
-    let (bytes, other, mut newer) = (content(9, LEN), content(10, LEN), delivery(9, 7, LEN));
-    let disk = received_in_part(4, &newer, &bytes, 2 * BLOCK);
+fn partial_snapshot_of_other_generation_is_not_resumed() {
+    let (bytes, other, mut newer) = (content(9, LEN), content(10, LEN), incoming(9, 7, LEN));
+    let disk = partly_received(4, &newer, &bytes, 2 * BLOCK);
     newer.mark.generation.round += 1;
     let (log, _) = open(&disk, inline_config()).unwrap();
     assert_eq!(receive_rest(&log, &newer, &other), 0);
@@ -89,15 +89,15 @@ fn what_came_of_another_generation_is_not_gone_on_with() {
 
 /// The power fails at every operation of the transfer, and again during the resumed transfer.
 #[test]
-fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
-    let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
-    let mut gone_on_with = 0;
+fn transfer_after_power_loss_yields_correct_bytes() {
+    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let mut resumed = 0;
     for seed in 0..6 {
         for power_off_at in 1.. {
             let (disk, log) = new_log(seed << 32 | power_off_at, inline_config());
             let at = power_fails_in(&disk, power_off_at);
             let attempt = |log: &FileLog| {
-                let mut writer = block_on(log.snapshots().receive(&delivery))?;
+                let mut writer = block_on(log.snapshots().receive(&incoming))?;
                 append(&mut *writer, &bytes, LEN)?;
                 block_on(writer.finish())
             };
@@ -112,30 +112,30 @@ fn whatever_the_power_leaves_of_what_came_no_byte_is_wrong() {
             let (log, _) = open(&disk, inline_config()).unwrap();
             match latest(&log).unwrap() {
                 Some(whole) => assert!(read(&*whole).unwrap() == bytes),
-                None => gone_on_with += usize::from(receive_rest(&log, &delivery, &bytes) > 0),
+                None => resumed += usize::from(receive_rest(&log, &incoming, &bytes) > 0),
             }
             if done {
                 break;
             }
         }
     }
-    assert!(gone_on_with > 0, "in no case was anything left to resume from");
+    assert!(resumed > 0, "in no case was anything left to resume from");
 }
 
 #[test]
-fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
-    let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
-    let disk = received_in_part(3, &delivery, &bytes, LEN);
-    let name = disk.names(format!("{FOLDER}/snapshots")).into_iter().find(|name| name.contains(".part"));
-    let path = format!("{FOLDER}/snapshots/{}", name.unwrap());
+fn damaged_partial_snapshot_resumes_before_damage() {
+    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let disk = partly_received(3, &incoming, &bytes, LEN);
+    let name = disk.names(format!("{DIRECTORY}/snapshots")).into_iter().find(|name| name.contains(".part"));
+    let path = format!("{DIRECTORY}/snapshots/{}", name.unwrap());
     let (size, header) =
         (disk.bytes(&path).unwrap().len(), disk.bytes(&path).unwrap().len() - 2 * (BLOCK + 8));
-    let places = (0..header + 16).chain([header + BLOCK, header + BLOCK + 8, size - 1]);
-    for at in places {
+    let offsets = (0..header + 16).chain([header + BLOCK, header + BLOCK + 8, size - 1]);
+    for at in offsets {
         let damaged = disk.fork(at as u64);
         damaged.damage(&path, |bytes| bytes[at] ^= 1 << (at % 8));
         let (log, _) = open(&damaged, inline_config()).unwrap();
-        let there = receive_rest(&log, &delivery, &bytes);
+        let there = receive_rest(&log, &incoming, &bytes);
         // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
         let sound = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
         assert_eq!(there, sound, "damaged at {at}");
@@ -144,73 +144,73 @@ fn damage_to_what_came_costs_what_is_behind_it_and_no_byte_is_wrong() {
         let damaged = disk.fork(cut as u64);
         damaged.damage(&path, |bytes| bytes.truncate(cut));
         let (log, _) = open(&damaged, inline_config()).unwrap();
-        assert_eq!(receive_rest(&log, &delivery, &bytes), sound, "cut at {cut}");
+        assert_eq!(receive_rest(&log, &incoming, &bytes), sound, "cut at {cut}");
     }
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
     let (log, _) = open(&longer, inline_config()).unwrap();
-    assert_eq!(receive_rest(&log, &delivery, &bytes), 2 * BLOCK, "what follows is cut off");
+    assert_eq!(receive_rest(&log, &incoming, &bytes), 2 * BLOCK, "what follows is cut off");
 }
 
 #[test]
-fn another_snapshot_is_begun_anew_and_what_came_of_the_one_before_goes() {
+fn different_snapshot_replaces_partial_file() {
     let bytes = content(9, LEN);
-    let others = [delivery(10, 7, LEN), delivery(9, 7, LEN - 1), delivery(8, 7, LEN)];
+    let others = [incoming(10, 7, LEN), incoming(9, 7, LEN - 1), incoming(8, 7, LEN)];
     for other in others {
         let (disk, log) = new_log(4, inline_config());
-        append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
+        append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
         assert_eq!(snapshot_files(&disk), 1, "it stays");
         assert_eq!(receive_rest(&log, &other, &content(5, other.len as usize)), 0);
         assert_eq!(snapshot_files(&disk), 1);
     }
     // Transfers from 2 senders use separate files, because their bytes may differ.
     let (disk, log) = new_log(5, inline_config());
-    append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
-    let mut second = receive(&log, &delivery(9, 8, LEN));
+    append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
+    let mut second = receive(&log, &incoming(9, 8, LEN));
     assert_eq!(second.len(), 0);
     append(&mut *second, &content(5, LEN), BLOCK).unwrap();
     assert_eq!(snapshot_files(&disk), 2);
     drop(second);
-    assert_eq!(receive_rest(&log, &delivery(9, 7, LEN), &bytes), BLOCK);
+    assert_eq!(receive_rest(&log, &incoming(9, 7, LEN), &bytes), BLOCK);
     assert_eq!(snapshot_files(&disk), 1, "what is no news any more goes");
 }
 
 /// A transfer in progress is not disturbed by the removal of its file.
 #[test]
-fn what_came_in_part_goes_once_an_own_snapshot_is_as_new() {
+fn partial_snapshot_is_removed_once_local_snapshot_is_as_new() {
     let bytes = content(9, LEN);
     for (own, left) in [(8, 2), (9, 1), (10, 1)] {
         let (disk, log) = new_log(8, inline_config());
-        append(&mut *receive(&log, &delivery(9, 7, LEN)), &bytes, BLOCK).unwrap();
+        append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
         crate::snapshots::write(&log, own, b"own").unwrap();
         assert_eq!(snapshot_files(&disk), left, "an own snapshot of entry {own}");
     }
     let (disk, log) = new_log(9, inline_config());
-    let mut under_way = receive(&log, &delivery(9, 7, LEN));
-    append(&mut *under_way, &bytes, BLOCK).unwrap();
+    let mut in_flight = receive(&log, &incoming(9, 7, LEN));
+    append(&mut *in_flight, &bytes, BLOCK).unwrap();
     crate::snapshots::write(&log, 10, b"own").unwrap();
     assert_eq!(snapshot_files(&disk), 1);
-    append(&mut *under_way, &bytes, LEN).unwrap();
-    block_on(under_way.finish()).unwrap();
+    append(&mut *in_flight, &bytes, LEN).unwrap();
+    block_on(in_flight.finish()).unwrap();
     assert_eq!(latest(&log).unwrap().unwrap().mark().index.0, 10);
     assert_eq!(snapshot_files(&disk), 1);
 }
 
 #[test]
-fn what_could_not_be_written_is_not_gone_on_with() {
-    let (bytes, delivery) = (content(9, LEN), delivery(9, 7, LEN));
+fn transfer_after_write_error_starts_over() {
+    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
     for after in 1..6 {
         let (disk, log) = new_log(6, inline_config());
         let at = disk.counts().operations + after;
         disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::Other)), ..Faults::default() });
         let attempt = || {
-            let mut writer = block_on(log.snapshots().receive(&delivery))?;
+            let mut writer = block_on(log.snapshots().receive(&incoming))?;
             append(&mut *writer, &bytes, LEN)?;
             block_on(writer.finish())
         };
         assert!(attempt().is_err(), "operation {after}");
         disk.set_faults(Faults::default());
-        assert_eq!(receive_rest(&log, &delivery, &bytes), 0, "operation {after}");
+        assert_eq!(receive_rest(&log, &incoming, &bytes), 0, "operation {after}");
         disk.crash();
         drop(log);
         let (log, _) = open(&disk, inline_config()).unwrap();
@@ -220,7 +220,7 @@ fn what_could_not_be_written_is_not_gone_on_with() {
 
 /// Otherwise a receiver that has a part of the first snapshot would get the rest of the second snapshot.
 #[test]
-fn of_two_snapshots_of_one_mark_the_first_stays() {
+fn second_snapshot_with_same_mark_is_discarded() {
     let (disk, log) = new_log(7, inline_config());
     crate::snapshots::write(&log, 9, b"first").unwrap();
     crate::snapshots::write(&log, 9, b"second").unwrap();

@@ -47,12 +47,12 @@ impl Full {
 
     /// Returns the names of the recycled files, oldest first.
     fn kept(&self) -> Vec<String> {
-        self.disk.names(FOLDER).into_iter().filter(|name| name.ends_with(".recycled.new")).collect()
+        self.disk.names(DIRECTORY).into_iter().filter(|name| name.ends_with(".recycled.new")).collect()
     }
 }
 
 #[test]
-fn a_snapshot_gets_as_many_of_the_oldest_as_it_needs_each_removed_durably() {
+fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     let mut full = Full::new();
     let (kept, syncs) = (full.kept(), full.plan.count(Operation::FolderSync));
     let content = snapshots::content(1, 20_000);
@@ -66,7 +66,7 @@ fn a_snapshot_gets_as_many_of_the_oldest_as_it_needs_each_removed_durably() {
 }
 
 #[test]
-fn a_snapshot_too_large_for_all_of_it_fails_alone() {
+fn snapshot_larger_than_recycled_space_fails_without_harm() {
     let mut full = Full::new();
     let failed = snapshots::write(&full.log, 1, &snapshots::content(1, 40_000));
     assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
@@ -77,7 +77,7 @@ fn a_snapshot_too_large_for_all_of_it_fails_alone() {
 }
 
 #[test]
-fn a_file_that_cannot_be_removed_is_kept_for_the_next_try() {
+fn recycled_file_stays_in_pool_after_failed_deletion() {
     let full = Full::new();
     let kept = full.kept();
     full.plan.fail(Operation::Name, 2, Failure::Error(ErrorKind::Other));
@@ -90,7 +90,7 @@ fn a_file_that_cannot_be_removed_is_kept_for_the_next_try() {
 
 /// After a failed sync the content of the disk is unknown.
 #[test]
-fn a_snapshot_whose_sync_finds_no_room_is_not_synced_again_but_the_next_one_has_the_room() {
+fn snapshot_sync_on_full_disk_is_not_retried_but_frees_space() {
     let full = Full::new();
     let (kept, syncs) = (full.kept(), full.plan.count(Operation::Sync));
     full.plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::StorageFull));
@@ -103,7 +103,7 @@ fn a_snapshot_whose_sync_finds_no_room_is_not_synced_again_but_the_next_one_has_
 }
 
 #[test]
-fn whatever_operation_the_power_fails_at_while_room_is_given_back_the_log_is_whole() {
+fn power_loss_while_deleting_recycled_files_keeps_log_intact() {
     for power_off_at in 1.. {
         let Full { disk, log, batches, .. } = Full::new();
         let at = power_fails_in(&disk, power_off_at);
@@ -121,7 +121,7 @@ fn whatever_operation_the_power_fails_at_while_room_is_given_back_the_log_is_who
 
 /// The next segment is ready, so preallocation does not need the recycled files.
 #[test]
-fn a_batch_longer_than_a_segment_gets_it_too() {
+fn oversized_batch_takes_space_of_recycled_files() {
     let mut full = Full::new();
     full.log.submit(WriteSeq(62), put([entry(61, 1, 20_000)])).unwrap();
     let polled: Vec<_> = (0..6).map(|_| poll(&mut full.log)).filter(Poll::is_ready).collect();
@@ -129,7 +129,7 @@ fn a_batch_longer_than_a_segment_gets_it_too() {
 }
 
 #[test]
-fn a_file_whose_new_name_finds_no_room_is_kept_and_tried_again() {
+fn recycled_file_rename_on_full_disk_is_retried() {
     let mut full = Full::new();
     let kept = full.kept();
     full.plan.fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
@@ -146,7 +146,7 @@ fn a_file_whose_new_name_finds_no_room_is_kept_and_tried_again() {
 
 /// The file was renamed, but the failed directory sync kept it out of the pool.
 #[test]
-fn a_file_whose_keeping_was_cut_short_is_given_back_at_the_next_compaction() {
+fn half_recycled_file_is_deleted_at_next_compaction() {
     let mut full = Full::unfilled();
     (1..=60).for_each(|index| full.submit(put([entry(index, 1, 500)])));
     full.plan.fail(Operation::FolderSync, 1, Failure::Error(ErrorKind::Other));
@@ -160,7 +160,7 @@ fn a_file_whose_keeping_was_cut_short_is_given_back_at_the_next_compaction() {
 
 /// Nothing is submitted while the node rejects requests, so no batch wakes the writer thread.
 #[test]
-fn an_idle_log_finds_room_again_even_if_it_learnt_late_that_there_was_none() {
+fn idle_log_reports_freed_space_after_late_full_disk() {
     let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
     let (hold, held) = mpsc::channel::<()>();
     let held = Mutex::new(held);

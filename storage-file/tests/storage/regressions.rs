@@ -9,13 +9,13 @@ use consensus_api::{
 use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::fuzz::{number, seal};
+use crate::fuzz::{fix_checksums, number};
 use crate::harness::*;
 
 /// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file must not be mistaken for a spare and
 /// removed.
 #[test]
-fn a_segment_whose_whole_header_page_is_lost_is_refused() {
+fn segment_with_zeroed_header_page_is_rejected() {
     let disk = SimulatedDisk::new(1);
     write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=3, 40);
     disk.damage(segment(2), |bytes| bytes[..4096].fill(0));
@@ -26,11 +26,11 @@ fn a_segment_whose_whole_header_page_is_lost_is_refused() {
 
 /// No manifest lists the segments, so the seal of the previous segment must reveal the loss.
 #[test]
-fn a_missing_last_segment_is_refused() {
+fn missing_last_segment_is_rejected() {
     let disk = SimulatedDisk::new(2);
     write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=30, 500);
     for path in segments(&disk).iter().rev().take(2) {
-        disk.folder(FOLDER).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        disk.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
     }
     let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
@@ -38,7 +38,7 @@ fn a_missing_last_segment_is_refused() {
 
 /// Recovery must check the extended length of a segment, not only its preallocated length.
 #[test]
-fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
+fn extended_segment_truncated_anywhere_is_rejected() {
     // The entry is larger than a segment, so the segment is extended.
     let (disk, mut log) = new_log(3, inline_config());
     write_entries(&mut log, 1..=1, 20_000);
@@ -58,7 +58,7 @@ fn a_segment_cut_anywhere_in_what_it_grew_by_is_refused() {
 /// If the disk loses the last sector after a kill, a batch that began in that sector leaves no trace. A start therefore warns about every
 /// log without an end marker.
 #[test]
-fn an_uncertain_end_of_the_log_is_reported() {
+fn log_without_end_marker_is_reported() {
     let mut lost = 0;
     for count in 1..=40 {
         let (disk, mut log) = new_log(count, inline_config());
@@ -81,16 +81,16 @@ fn an_uncertain_end_of_the_log_is_reported() {
 
 /// A segment has up to 64 MiB, of which only the end may not be durable.
 #[test]
-fn a_start_writes_again_only_what_may_not_be_durable() {
-    let options = inline_config().segment_bytes(1 << 20);
-    let (disk, mut log) = new_log(4, options);
+fn start_rewrites_only_unconfirmed_bytes() {
+    let config = inline_config().segment_bytes(1 << 20);
+    let (disk, mut log) = new_log(4, config);
     // Write enough that the start does not copy the segment into a new file.
     write_entries(&mut log, 1..=600, 1000);
     disk.kill();
     drop(log);
     let path = segment(2);
     let before = disk.written_bytes(&path);
-    let (log, _) = open(&disk, options).unwrap();
+    let (log, _) = open(&disk, config).unwrap();
     assert_eq!(read_all(&log).unwrap().len(), 600);
     let again = disk.written_bytes(&path) - before;
     assert!((1000..3000).contains(&again), "{again}");
@@ -99,7 +99,7 @@ fn a_start_writes_again_only_what_may_not_be_durable() {
 /// The truncation discards a compaction, so the remaining segments need older segments that were already removed. The snapshot must
 /// replace those segments.
 #[test]
-fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
+fn unsafe_truncate_of_compacted_log_keeps_entries_after_snapshot() {
     for power_off_at in 0..30 {
         let disk = SimulatedDisk::new(power_off_at);
         let (mut log, recovered) = open(&disk, inline_config()).unwrap();
@@ -128,7 +128,7 @@ fn an_unsafe_cut_of_a_log_that_was_compacted_keeps_what_its_snapshot_lacks() {
 
 /// Otherwise the next start would find entries without their predecessors.
 #[test]
-fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
+fn snapshot_replacing_missing_segments_is_recorded_in_log() {
     let disk = SimulatedDisk::new(23);
     let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 1..=60, 500);
@@ -136,17 +136,17 @@ fn a_snapshot_that_replaced_missing_segments_is_part_of_the_log_from_then_on() {
     disk.kill();
     drop(log);
     for path in &segments(&disk)[..4] {
-        disk.folder(FOLDER).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        disk.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
     }
-    let options = inline_config().segment_bytes(64 << 10);
-    let confirmed = options.confirmed(RecoveryMode::UnsafeTruncate(recovered.store));
+    let config = inline_config().segment_bytes(64 << 10);
+    let confirmed = config.confirmed(RecoveryMode::UnsafeTruncate(recovered.store));
     assert_eq!(open(&disk, confirmed).unwrap().1.outline.compacted, Index(40));
-    assert_eq!(open(&disk, options).unwrap().1.outline.compacted, Index(40));
+    assert_eq!(open(&disk, config).unwrap().1.outline.compacted, Index(40));
 }
 
 /// All checksums match, so the batch was written completely and must not be treated as torn.
 #[test]
-fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
+fn undecodable_batch_with_valid_checksums_is_not_truncated() {
     let (alone, small, large) = ([40].as_slice(), [40; 2].as_slice(), [300; 2].as_slice());
     let (entry_kind, operation_kind, flags) = ((16 + 32, 6), (0, 7), (16 + 33, 1));
     for (what, sizes, (at, to)) in [
@@ -168,7 +168,7 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
             let behind = |batch: usize| batch + 48 + number(bytes, batch + 8);
             let second = behind(behind(4096));
             bytes[second + 48 + at] = to;
-            seal(bytes);
+            fix_checksums(bytes);
         });
         let refusal =
             open(&disk, inline_config()).map(|(_, recovered)| recovered.notes).unwrap_err().to_string();
@@ -181,7 +181,7 @@ fn an_acknowledged_batch_that_this_version_cannot_read_is_not_cut() {
 
 /// Covers an oversized body, unknown flags, and the index `u64::MAX`.
 #[test]
-fn what_no_start_could_read_is_not_acknowledged() {
+fn unrecoverable_entry_is_not_acknowledged() {
     let large = Bytes::from(vec![7; (64 << 20) + 1]);
     for (index, flags, body) in [(1, 0, large), (1, 1, Bytes::new()), (u64::MAX, 0, Bytes::new())] {
         let (_, mut log) = new_log(15, inline_config());
@@ -194,7 +194,7 @@ fn what_no_start_could_read_is_not_acknowledged() {
 
 /// The padding of an end marker has no checksum. Both recovery and readers must skip it.
 #[test]
-fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
+fn bit_flip_in_end_marker_padding_is_harmless() {
     let (disk, mut log) = new_log(14, threaded_config());
     for index in 1..=2 {
         write_entries(&mut log, index..=index, 40);
@@ -209,7 +209,7 @@ fn a_bit_flipped_in_the_filling_of_an_idle_mark_does_no_harm() {
 }
 
 /// Returns a log with an entry that was corrupted in memory before it was written, and the log's store ID.
-fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
+fn log_with_corrupted_entry(bytes: usize) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(19);
     let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     let mut changed = entry(2, 1, bytes);
@@ -220,8 +220,8 @@ fn spoilt(bytes: usize) -> (SimulatedDisk, StoreId) {
 
 /// Recovery verifies the individual checksums of large entries.
 #[test]
-fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
-    let (disk, store) = spoilt(300);
+fn large_entry_corrupted_in_memory_is_rejected_at_start() {
+    let (disk, store) = log_with_corrupted_entry(300);
     let refusal = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(
         refusal.contains("entries 1 to 2: checksum ") && refusal.contains(&store.to_string()),
@@ -231,8 +231,8 @@ fn large_entries_that_a_bad_memory_has_changed_are_refused_by_a_start() {
 
 /// Recovery normally skips the checksums of small entries. With `Quarantine` it must verify them, or the log would never be set aside.
 #[test]
-fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
-    let (disk, store) = spoilt(40);
+fn small_entry_corrupted_in_memory_triggers_quarantine() {
+    let (disk, store) = log_with_corrupted_entry(40);
     let (log, _) = open(&disk, inline_config()).unwrap();
     let refusal = read_all(&log).unwrap_err().to_string();
     assert!(
@@ -247,19 +247,19 @@ fn a_log_that_a_reader_refuses_can_be_set_aside_as_the_refusal_says() {
 
 /// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.
 #[test]
-fn damage_does_not_name_only_the_entries_that_are_sound() {
-    let options = inline_config().segment_bytes(1 << 20);
-    let (disk, mut log) = new_log(22, options);
+fn damage_error_gives_entry_range_as_lower_bound() {
+    let config = inline_config().segment_bytes(1 << 20);
+    let (disk, mut log) = new_log(22, config);
     write(&mut log, 1, put((1..=2000).map(|index| entry(index, 1, 8))));
     drop(log);
     disk.damage(segment(2), |bytes| bytes[4096 + 48 + 20] ^= 1);
-    let error = open(&disk, options).unwrap_err().to_string();
+    let error = open(&disk, config).unwrap_err().to_string();
     assert!(error.contains("the batch held at least entries 680 to 2000"), "{error}");
 }
 
 /// The next batch number must not be derived from that header, because the number would be invalid.
 #[test]
-fn a_header_of_the_highest_number_in_a_torn_tail_does_no_harm() {
+fn torn_header_with_maximum_batch_number_is_ignored() {
     let (disk, mut log) = new_log(16, inline_config());
     write_entries(&mut log, 1..=1, 40);
     disk.kill();

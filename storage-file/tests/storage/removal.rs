@@ -11,7 +11,7 @@ fn compaction(upto: u64) -> Batch {
 }
 
 #[test]
-fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
+fn compacted_segments_are_removed_oldest_first_and_durably() {
     let (disk, mut log) = new_log(1, inline_config());
     log.submit(WriteSeq(0), [hard_state(5)].into_iter().collect()).unwrap();
     write_entries(&mut log, 1..=60, 500);
@@ -48,7 +48,7 @@ fn segments_go_oldest_first_once_nothing_in_them_counts_and_never_come_back() {
 
 /// A newer segment holds the truncation that hides an older segment's entries, so the newer segment must not be removed first.
 #[test]
-fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
+fn truncated_entries_stay_gone_after_power_loss_in_removal() {
     for power_off_at in 1..40 {
         for seed in 0..8 {
             let (disk, mut log) = new_log(seed, inline_config());
@@ -74,7 +74,7 @@ fn what_was_truncated_stays_away_whenever_the_power_fails_during_the_removal() {
 }
 
 #[test]
-fn a_removal_that_fails_stops_there_and_is_tried_again() {
+fn failed_segment_removal_stops_and_is_retried() {
     let (disk, mut log) = new_log(2, inline_config());
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
@@ -88,7 +88,7 @@ fn a_removal_that_fails_stops_there_and_is_tried_again() {
 }
 
 #[test]
-fn reads_stop_at_their_limits_and_return_at_least_one() {
+fn read_respects_limits_and_returns_at_least_one_entry() {
     let (_, mut log) = new_log(3, inline_config());
     write_entries(&mut log, 1..=20, 500);
     log.submit(WriteSeq(21), put((21..=40).map(|index| entry(index, 1, 10)))).unwrap();
@@ -114,27 +114,27 @@ fn reads_stop_at_their_limits_and_return_at_least_one() {
 }
 
 #[test]
-fn a_batch_larger_than_a_segment_makes_its_segment_longer() {
-    for options in [inline_config(), threaded_config()] {
-        let (disk, mut log) = new_log(4, options);
+fn oversized_batch_extends_segment() {
+    for config in [inline_config(), threaded_config()] {
+        let (disk, mut log) = new_log(4, config);
         let large = [entry(1, 1, 10), entry(2, 1, 300_000), entry(3, 1, 10)];
         for (seq, entry) in (1..).zip(&large) {
             write(&mut log, seq, put([entry.clone()]));
         }
         disk.crash();
         drop(log);
-        let (log, _) = open(&disk, options).unwrap();
+        let (log, _) = open(&disk, config).unwrap();
         assert_eq!(read_all(&log).unwrap(), large);
     }
 }
 
 #[test]
-fn a_reader_beside_the_writer_sees_whole_batches_and_all_that_was_reported() {
+fn concurrent_reader_sees_whole_batches_and_all_durable_entries() {
     let folder = tempfile::tempdir().unwrap();
-    let options = FileLogConfig::default().segment_bytes(32 << 10);
-    let (mut log, _) = open_at(folder.path(), options).unwrap();
+    let config = FileLogConfig::default().segment_bytes(32 << 10);
+    let (mut log, _) = open_at(folder.path(), config).unwrap();
     let reader = log.reader();
-    let (told, reported) = std::sync::mpsc::sync_channel::<u64>(2);
+    let (sender, reported) = std::sync::mpsc::sync_channel::<u64>(2);
     let reads = std::thread::spawn(move || {
         for last in reported {
             let entries =
@@ -151,10 +151,10 @@ fn a_reader_beside_the_writer_sees_whole_batches_and_all_that_was_reported() {
             log.submit(WriteSeq(group), compaction(first - 36)).unwrap();
         }
         durable(&mut log).unwrap();
-        told.send(first + 3).unwrap();
+        sender.send(first + 3).unwrap();
     }
-    drop(told);
+    drop(sender);
     reads.join().unwrap();
     drop(log);
-    assert_eq!(open_at(folder.path(), options).unwrap().1.outline.last(), Index(400));
+    assert_eq!(open_at(folder.path(), config).unwrap().1.outline.last(), Index(400));
 }

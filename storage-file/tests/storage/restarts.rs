@@ -13,13 +13,13 @@ use crate::harness::*;
 /// Simulates a member in a crash loop, or a member that is restarted every night.
 #[test]
 #[ignore = "takes long"]
-fn starts_do_not_add_up_to_files() {
-    let options = inline_config().segment_bytes(128 << 10);
+fn restarts_do_not_accumulate_files() {
+    let config = inline_config().segment_bytes(128 << 10);
     let disk = SimulatedDisk::new(31);
     let mut batches: Vec<Batch> = Vec::new();
     let mut written = 0;
     for start in 1..=300_u64 {
-        let (mut log, recovered) = open(&disk, options).unwrap();
+        let (mut log, recovered) = open(&disk, config).unwrap();
         assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
         let mut batch = put([entry(start, start, 20)]);
         batch.push(hard_state(start));
@@ -32,20 +32,20 @@ fn starts_do_not_add_up_to_files() {
         }
     }
     // Each segment is at least half filled before the next segment starts, and a spare may exist.
-    let most = written / (options.segment_bytes / 4) as usize + 3;
+    let most = written / (config.segment_bytes / 4) as usize + 3;
     let segments = segments(&disk);
     assert!(segments.len() <= most, "{} segments, {most} would do: {segments:?}", segments.len());
 }
 
 #[test]
-fn a_log_of_many_segments_holds_few_files_open() {
+fn log_with_many_segments_keeps_few_files_open() {
     let (disk, mut log) = new_log(32, inline_config());
     let batches: Vec<Batch> = (1..=400).map(|index| put([entry(index, 1, 900)])).collect();
     write_entries(&mut log, 1..=400, 900);
     drop(log);
     let segments = segments(&disk).len();
     let plan = FaultPlan::default();
-    let (mut log, recovered) = open_in(plan.over(disk.folder(FOLDER)), inline_config()).unwrap();
+    let (mut log, recovered) = open_in(plan.over(disk.folder(DIRECTORY)), inline_config()).unwrap();
     assert_eq!(check(&log, &recovered, &batches, 400), Ok(400));
     // Write as many segments again.
     write_entries(&mut log, 401..=800, 900);
@@ -56,19 +56,19 @@ fn a_log_of_many_segments_holds_few_files_open() {
 
 /// A node reads its newest snapshot during startup.
 #[test]
-fn a_start_does_not_wait_until_the_next_segment_is_filled() {
+fn start_does_not_wait_for_preallocation() {
     let disk = SimulatedDisk::new(33);
     let (hold, held) = mpsc::channel::<()>();
     let held = Mutex::new(held);
-    let folder = listened_to(&disk, move |operation, name| {
+    let folder = with_listener(&disk, move |operation, name| {
         // Segment 2 is preallocated before the log opens. Block the preallocation of segment 3.
         if operation == Operation::Write && name == "0000000000000003.new" {
             let _ = held.lock().unwrap_or_else(PoisonError::into_inner).recv();
         }
     });
     let (mut log, _) = open_in(folder, threaded_config()).unwrap();
-    let (snapshots, (told, found)) = (log.snapshots(), mpsc::channel());
-    std::thread::spawn(move || told.send(block_on(snapshots.latest()).unwrap().is_none()));
+    let (snapshots, (sender, found)) = (log.snapshots(), mpsc::channel());
+    std::thread::spawn(move || sender.send(block_on(snapshots.latest()).unwrap().is_none()));
     let found = found.recv_timeout(Duration::from_secs(20));
     write_entries(&mut log, 1..=1, 50);
     drop(hold);
@@ -77,7 +77,7 @@ fn a_start_does_not_wait_until_the_next_segment_is_filled() {
 
 /// The next segment is also the log's space reserve, so even an idle log must preallocate it.
 #[test]
-fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() {
+fn idle_log_preallocates_only_after_startup_phase() {
     let began = Instant::now();
     let (disk, mut log) = new_log(35, threaded_config().segment_bytes(16 << 20));
     write_entries(&mut log, 1..=1, 50);
@@ -91,16 +91,16 @@ fn a_start_has_the_disk_to_itself_and_then_an_idle_log_fills_its_next_segment() 
 /// Even a log with a single segment must renew `PLACE` at once. Otherwise a directory that was accepted as moved would be rejected again
 /// at the next start.
 #[test]
-fn a_start_outdates_older_copies_at_once() {
-    let options = inline_config().segment_bytes(64 << 10);
-    let (disk, mut log) = new_log(34, options);
+fn start_renews_copy_guard_immediately() {
+    let config = inline_config().segment_bytes(64 << 10);
+    let (disk, mut log) = new_log(34, config);
     write(&mut log, 1, put([entry(1, 1, 50)]));
     write(&mut log, 2, [compact(1, 1)].into_iter().collect());
     drop(log);
-    let place = || disk.folder(FOLDER).file_number("PLACE").unwrap();
+    let place = || disk.folder(DIRECTORY).file_number("PLACE").unwrap();
     for _ in 0..3 {
         let before = place();
-        let opened = open(&disk, options).unwrap();
+        let opened = open(&disk, config).unwrap();
         disk.kill();
         drop(opened);
         assert_ne!(place(), before);
@@ -109,7 +109,7 @@ fn a_start_outdates_older_copies_at_once() {
 
 /// The power fails during a rotation, and only the new segment's header reaches the disk. The vote is then only in older segments.
 #[test]
-fn a_vote_outlives_a_segment_whose_head_was_torn_off() {
+fn vote_survives_segment_with_torn_checkpoint() {
     let (disk, mut log) = new_log(36, inline_config());
     write(&mut log, 1, [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))].into_iter().collect());
     write_entries(&mut log, 2..=2, 2000);

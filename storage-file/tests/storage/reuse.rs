@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, Op, StorageError};
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
 
-use crate::crashes::{Seen, live};
+use crate::crashes::{Observed, run_incarnation};
 use crate::harness::*;
 
 fn seeds() -> u64 {
@@ -18,28 +18,28 @@ fn seeds() -> u64 {
 }
 
 /// Generates batches that compact recent entries, so that each segment is soon recycled.
-fn steady(seed: u64, count: usize) -> Vec<Batch> {
-    let mut dice = Prng(seed);
+fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
+    let mut prng = Prng(seed);
     let (mut last, mut round, mut compacted) = (0, 1, 0);
     let mut batch_of = |_| {
         let mut batch = Batch::new();
-        match dice.below(8) {
+        match prng.below(8) {
             0 if last > compacted + 1 => {
-                last -= dice.below(last - compacted).min(3);
+                last -= prng.below(last - compacted).min(3);
                 round += 1;
                 batch.push(Op::TruncateFrom(Index(last + 1)));
                 batch.push(hard_state(round));
             }
             1 | 2 if last > compacted + 4 => {
-                compacted = last - dice.below(4);
+                compacted = last - prng.below(4);
                 batch.push(compact(compacted, round));
             }
             3 => batch.push(Op::Watermark(Index(last))),
             _ => {}
         }
-        for _ in 0..dice.below(4) {
+        for _ in 0..prng.below(4) {
             last += 1;
-            batch.push(Op::Put(entry(last, round, dice.below(900) as usize)));
+            batch.push(Op::Put(entry(last, round, prng.below(900) as usize)));
         }
         batch
     };
@@ -47,36 +47,36 @@ fn steady(seed: u64, count: usize) -> Vec<Batch> {
 }
 
 /// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the operation `first_ends_at`.
-fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Seen {
+fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Observed {
     const ERRORS: [ErrorKind; 2] = [ErrorKind::Other, ErrorKind::StorageFull];
     let disk = SimulatedDisk::new(seed << 32 | first_ends_at);
-    let mut dice = Prng(seed ^ first_ends_at << 8);
-    let mut seen = Seen::default();
+    let mut prng = Prng(seed ^ first_ends_at << 8);
+    let mut observed = Observed::default();
     for incarnation in 0..4 {
         let began = disk.counts().operations;
-        let ends_at = if incarnation == 0 { first_ends_at } else { began + 1 + dice.below(300) };
-        let error = ERRORS[dice.below(2) as usize];
+        let ends_at = if incarnation == 0 { first_ends_at } else { began + 1 + prng.below(300) };
+        let error = ERRORS[prng.below(2) as usize];
         // Sometimes fail an operation shortly before the power failure.
-        let fails_at = ends_at.saturating_sub(1 + dice.below(12)).max(began + 1);
-        let fail_at = (with_errors && dice.below(3) > 0).then_some((fails_at, error));
+        let fails_at = ends_at.saturating_sub(1 + prng.below(12)).max(began + 1);
+        let fail_at = (with_errors && prng.below(3) > 0).then_some((fails_at, error));
         disk.set_faults(Faults { power_off_at: Some(ends_at), fail_at, ..Faults::default() });
-        live(&disk, batches, &mut seen, &mut dice);
-        if incarnation < 3 && dice.below(4) == 0 {
+        run_incarnation(&disk, batches, &mut observed, &mut prng);
+        if incarnation < 3 && prng.below(4) == 0 {
             disk.kill();
         } else {
             disk.crash();
         }
     }
-    assert_holds(&disk, batches, seen.acked, "in the end");
-    seen
+    assert_holds(&disk, batches, observed.acked, "in the end");
+    observed
 }
 
 fn power_fails_everywhere(with_errors: bool, step: u64) {
     let mut recycled = 0;
     for seed in 0..seeds() {
-        let batches = steady(seed, 110);
+        let batches = compacting_batches(seed, 110);
         let whole = SimulatedDisk::new(seed);
-        live(&whole, &batches, &mut Seen::default(), &mut Prng(seed));
+        run_incarnation(&whole, &batches, &mut Observed::default(), &mut Prng(seed));
         for ends_at in (1 + seed % step..whole.counts().operations).step_by(step as usize) {
             println!("seed {seed}, the first incarnation ends at {ends_at}");
             recycled += u64::from(incarnations(seed, &batches, ends_at, with_errors).recycled);
@@ -87,13 +87,13 @@ fn power_fails_everywhere(with_errors: bool, step: u64) {
 
 #[test]
 #[ignore = "takes long"]
-fn whatever_operation_the_power_fails_at_nothing_of_an_earlier_use_of_a_file_comes_back() {
+fn recycled_segment_hides_old_data_after_power_loss() {
     power_fails_everywhere(false, 5);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn neither_does_it_where_an_operation_fails_before_the_power_does() {
+fn recycled_segment_hides_old_data_after_io_error_and_power_loss() {
     power_fails_everywhere(true, 5);
 }
 
@@ -101,7 +101,7 @@ fn neither_does_it_where_an_operation_fails_before_the_power_does() {
 /// not be overwritten, and the next segment must not be removed yet.
 #[test]
 #[ignore = "takes long"]
-fn a_file_whose_removal_may_be_undone_is_not_written_over() {
+fn segment_with_unsynced_removal_is_not_overwritten() {
     let mut batches: Vec<Batch> = (1..80).map(|index| put([entry(index, 1, 500)])).collect();
     (41..80).step_by(10).for_each(|index| batches[index - 1].push(compact(index as u64 - 10, 1)));
     for failed in 1..30 {
@@ -148,10 +148,10 @@ impl Reused {
 
 /// The segments are large enough that stale bytes still follow the end marker.
 #[test]
-fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not() {
-    let options = inline_config().segment_bytes(32 << 10);
+fn open_warns_after_kill_but_not_after_close() {
+    let config = inline_config().segment_bytes(32 << 10);
     for is_closed in [true, false] {
-        let (disk, mut log) = new_log(9, options);
+        let (disk, mut log) = new_log(9, config);
         write_entries(&mut log, 1..=299, 500);
         write(&mut log, 300, [Op::Put(entry(300, 1, 500)), compact(299, 1)].into_iter().collect());
         write_entries(&mut log, 301..=440, 500);
@@ -159,14 +159,14 @@ fn a_log_that_was_closed_is_opened_without_a_word_and_one_that_was_killed_is_not
             disk.kill();
         }
         drop(log);
-        let (_, recovered) = open(&disk, options).unwrap();
+        let (_, recovered) = open(&disk, config).unwrap();
         assert_eq!(recovered.notes.is_empty(), is_closed, "{:?}", recovered.notes);
     }
 }
 
 /// A partial write to such a page would make the kernel read the page from disk first.
 #[test]
-fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
+fn first_write_to_recycled_page_covers_whole_page() {
     let (disk, mut log) = new_log(10, inline_config().segment_bytes(32 << 10));
     let mut before_leftovers = 0;
     for index in 1..=420 {
@@ -190,7 +190,7 @@ fn a_page_of_a_file_used_before_is_written_whole_when_it_is_begun() {
 
 /// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic of a spare.
 #[test]
-fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains() {
+fn lost_write_over_stale_data_is_detected() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
         let subject = Reused::new(is_closed);
         let (mut refused, mut whole, mut reverted) = (0, 0, 0);
@@ -230,12 +230,12 @@ fn a_write_that_never_reached_the_disk_is_refused_though_an_earlier_use_remains(
 }
 
 /// Returns an entry whose content derives from its index and term, so that a reader can verify it.
-fn told_by_its_place(index: u64, round: u64) -> Entry {
+fn verifiable_entry(index: u64, round: u64) -> Entry {
     entry(index, round, ((index * 37 + round * 11) % 800) as usize)
 }
 
 #[test]
-fn readers_beside_a_log_whose_files_are_used_again_and_again_read_what_was_written() {
+fn concurrent_reads_during_recycling_return_written_entries() {
     let (disk, mut log) = new_log(12, threaded_config());
     let ended = Arc::new(AtomicBool::new(false));
     let newest = Arc::new(AtomicU64::new(0));
@@ -243,15 +243,15 @@ fn readers_beside_a_log_whose_files_are_used_again_and_again_read_what_was_writt
         .map(|number| {
             let (reader, ended, newest) = (log.reader(), ended.clone(), newest.clone());
             std::thread::spawn(move || {
-                let (mut dice, mut count) = (Prng(number), 0);
+                let (mut prng, mut count) = (Prng(number), 0);
                 while !ended.load(Ordering::SeqCst) {
-                    let from = newest.load(Ordering::SeqCst).saturating_sub(dice.below(60));
-                    let range = Index(from)..Index(from + 1 + dice.below(40));
+                    let from = newest.load(Ordering::SeqCst).saturating_sub(prng.below(60));
+                    let range = Index(from)..Index(from + 1 + prng.below(40));
                     let entries = block_on(reader.read(range.clone(), usize::MAX)).unwrap();
                     assert!(entries.windows(2).all(|pair| pair[0].index.next() == pair[1].index));
                     for found in &entries {
                         assert!(range.contains(&found.index));
-                        assert_eq!(*found, told_by_its_place(found.index.0, found.generation.round));
+                        assert_eq!(*found, verifiable_entry(found.index.0, found.generation.round));
                     }
                     count += entries.len();
                 }
@@ -259,28 +259,28 @@ fn readers_beside_a_log_whose_files_are_used_again_and_again_read_what_was_writt
             })
         })
         .collect();
-    let (mut last, mut round, mut dice, mut recycled) = (0_u64, 1, Prng(9), 0);
+    let (mut last, mut round, mut prng, mut recycled) = (0_u64, 1, Prng(9), 0);
     for seq in 1.. {
         // On a busy machine it may take longer until a recycled file is observed.
         if seq > 600 && (recycled > 0 || seq > 60_000) {
             break;
         }
         let mut batch = Batch::new();
-        if dice.below(9) == 0 && last > 20 {
-            last -= 1 + dice.below(2);
+        if prng.below(9) == 0 && last > 20 {
+            last -= 1 + prng.below(2);
             round += 1;
             batch.push(Op::TruncateFrom(Index(last + 1)));
         }
-        for _ in 0..=dice.below(4) {
+        for _ in 0..=prng.below(4) {
             last += 1;
-            batch.push(Op::Put(told_by_its_place(last, round)));
+            batch.push(Op::Put(verifiable_entry(last, round)));
         }
-        if dice.below(4) == 0 && last > 40 {
-            batch.push(compact(last - 10 - dice.below(30), round));
+        if prng.below(4) == 0 && last > 40 {
+            batch.push(compact(last - 10 - prng.below(30), round));
         }
         write(&mut log, seq, batch);
         newest.store(last, Ordering::SeqCst);
-        recycled += u64::from(disk.names(FOLDER).iter().any(|name| name.ends_with(".recycled.new")));
+        recycled += u64::from(disk.names(DIRECTORY).iter().any(|name| name.ends_with(".recycled.new")));
     }
     ended.store(true, Ordering::SeqCst);
     assert!(readers.into_iter().map(|reader| reader.join().unwrap()).sum::<usize>() > 0);

@@ -8,7 +8,7 @@ use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::{File, Folder, Lock, Volume};
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::harness::{FOLDER, entry, inline_config, open_in, put, read_all, write};
+use crate::harness::{DIRECTORY, entry, inline_config, open_in, put, read_all, write};
 
 /// A directory that behaves like an SMB share mounted on Linux. A rename over an open file fails and deletes that file. The name is
 /// usable again once the file is closed.
@@ -20,7 +20,7 @@ struct Share {
 
 impl Share {
     fn new() -> Arc<Self> {
-        let inner = SimulatedDisk::new(1).folder(FOLDER);
+        let inner = SimulatedDisk::new(1).folder(DIRECTORY);
         Arc::new(Self { inner, open: Mutex::default(), removed: Mutex::default() })
     }
 
@@ -119,7 +119,7 @@ fn use_log(share: &Arc<Share>) -> Result<usize, String> {
 }
 
 #[test]
-fn a_log_on_a_share_survives_restarts() {
+fn log_on_smb_share_survives_restarts() {
     let share = Share::new();
     for restarts in 0..5 {
         assert_eq!(use_log(&share), Ok(restarts));
@@ -127,7 +127,7 @@ fn a_log_on_a_share_survives_restarts() {
 }
 
 #[test]
-fn a_log_on_a_share_survives_a_program_that_has_its_files_open() {
+fn log_on_smb_share_restarts_while_files_are_open_elsewhere() {
     let share = Share::new();
     assert_eq!(use_log(&share), Ok(0));
     let names = share.list().unwrap().into_iter().filter(|name| name.strip_suffix(".wal").is_some());

@@ -17,8 +17,8 @@ pub(crate) fn mark(index: u64) -> SnapshotMark {
 
 /// Returns `len` pseudo-random bytes, seeded with `index`.
 pub(crate) fn content(index: u64, len: usize) -> Vec<u8> {
-    let mut dice = Prng(index);
-    (0..len).map(|_| dice.below(256) as u8).collect()
+    let mut prng = Prng(index);
+    (0..len).map(|_| prng.below(256) as u8).collect()
 }
 
 pub(crate) fn write(log: &FileLog, index: u64, content: &[u8]) -> Result<(), StorageError> {
@@ -57,9 +57,9 @@ pub(crate) fn read(reader: &dyn SnapshotReader) -> Result<Vec<u8>, StorageError>
 }
 
 #[test]
-fn a_snapshot_comes_back_and_an_older_reader_stays_whole() {
-    for options in [inline_config(), threaded_config()] {
-        let (disk, log) = new_log(1, options);
+fn snapshot_round_trips_and_older_reader_stays_valid() {
+    for config in [inline_config(), threaded_config()] {
+        let (disk, log) = new_log(1, config);
         assert!(latest(&log).unwrap().is_none());
         for len in [0, 1, 100, 262_144, 600_000] {
             let index = len as u64 + 1;
@@ -85,7 +85,7 @@ fn a_snapshot_comes_back_and_an_older_reader_stays_whole() {
 }
 
 #[test]
-fn whatever_operation_the_power_fails_at_the_snapshot_before_or_the_new_one_is_there_whole() {
+fn power_loss_leaves_old_or_new_snapshot_intact() {
     let (old, new) = (content(1, 1000), content(2, 300_000));
     for seed in 0..8 {
         for power_off_at in 1.. {
@@ -112,11 +112,11 @@ fn whatever_operation_the_power_fails_at_the_snapshot_before_or_the_new_one_is_t
 }
 
 #[test]
-fn damage_to_a_snapshot_is_an_error_never_wrong_bytes() {
+fn damaged_snapshot_never_returns_wrong_bytes() {
     let (disk, log) = new_log(3, inline_config());
     let bytes = content(7, 400);
     write(&log, 7, &bytes).unwrap();
-    let path = format!("{FOLDER}/snapshots/0000000000000007.snap");
+    let path = format!("{DIRECTORY}/snapshots/0000000000000007.snap");
     let len = disk.bytes(&path).unwrap().len();
     let check = || match latest(&log).and_then(|reader| read(&*reader.unwrap())) {
         Ok(read) => assert_eq!(read, bytes),
@@ -140,7 +140,7 @@ fn damage_to_a_snapshot_is_an_error_never_wrong_bytes() {
 }
 
 #[test]
-fn a_failed_write_loses_only_the_snapshot() {
+fn failed_snapshot_write_keeps_previous_snapshot() {
     let (disk, log) = new_log(4, inline_config());
     write(&log, 1, b"first").unwrap();
     for after in 1..=7 {
@@ -159,5 +159,5 @@ fn a_failed_write_loses_only_the_snapshot() {
 
 /// Returns the number of files in the snapshot directory, without `IDENTITY`.
 pub(crate) fn snapshot_files(disk: &SimulatedDisk) -> usize {
-    disk.names(format!("{FOLDER}/snapshots")).iter().filter(|name| *name != "IDENTITY").count()
+    disk.names(format!("{DIRECTORY}/snapshots")).iter().filter(|name| *name != "IDENTITY").count()
 }

@@ -10,11 +10,11 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::harness::*;
 
 #[test]
-fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
-    for options in [inline_config(), threaded_config()] {
+fn awaited_batch_and_predecessors_survive_crash() {
+    for config in [inline_config(), threaded_config()] {
         for seed in 0..20 {
             let (disk, batches) = (SimulatedDisk::new(seed), batches(seed, 60));
-            let (mut log, _) = open(&disk, options).unwrap();
+            let (mut log, _) = open(&disk, config).unwrap();
             let mut seq = WriteSeq(0);
             for (number, batch) in batches.iter().enumerate() {
                 seq.0 += 1;
@@ -34,7 +34,7 @@ fn what_was_waited_for_is_there_after_a_crash_and_all_before_it() {
 }
 
 #[test]
-fn it_costs_one_write_and_one_sync() {
+fn submit_and_wait_costs_one_write_and_one_sync() {
     let (disk, mut log) = new_log(1, inline_config());
     let before = disk.counts();
     log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
@@ -43,9 +43,9 @@ fn it_costs_one_write_and_one_sync() {
 }
 
 #[test]
-fn a_hint_that_is_waited_for_is_synced() {
-    for options in [inline_config(), threaded_config()] {
-        let (disk, mut log) = new_log(2, options);
+fn awaited_watermark_survives_crash() {
+    for config in [inline_config(), threaded_config()] {
+        let (disk, mut log) = new_log(2, config);
         let hint = Op::Watermark(Index(7));
         log.submit_and_wait(WriteSeq(1), [hint].into_iter().collect()).unwrap();
         disk.crash();
@@ -55,9 +55,9 @@ fn a_hint_that_is_waited_for_is_synced() {
 }
 
 #[test]
-fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
-    for options in [inline_config(), threaded_config()] {
-        let (_, plan, mut log) = new_faulty_log(3, options);
+fn failed_sync_is_reported_once_and_stops_writes() {
+    for config in [inline_config(), threaded_config()] {
+        let (_, plan, mut log) = new_faulty_log(3, config);
         log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
         // Fail many syncs, because a background thread may sync the next segment first.
         (1..100).for_each(|nth| plan.fail(Operation::Sync, nth, Failure::Error(ErrorKind::Other)));
@@ -70,12 +70,12 @@ fn a_failed_sync_is_reported_once_and_nothing_is_written_after_it() {
         }
         drop(log);
         // With threads, preallocation of the next segment may still be writing.
-        assert!(!options.inline || plan.count(Operation::Write) == writes);
+        assert!(!config.inline || plan.count(Operation::Write) == writes);
     }
 }
 
 #[test]
-fn on_a_full_disk_it_waits_until_there_is_room() {
+fn submit_and_wait_on_full_disk_blocks_until_space() {
     let (_, plan, mut log) = new_faulty_log(4, threaded_config());
     plan.set_room(Some(0));
     let clears = std::thread::spawn(move || {
@@ -90,7 +90,7 @@ fn on_a_full_disk_it_waits_until_there_is_room() {
 }
 
 #[test]
-fn the_logs_thread_marks_the_end_although_it_slept_while_others_wrote() {
+fn sleeping_writer_thread_marks_end_after_caller_writes() {
     let (disk, mut log) = new_log(5, threaded_config());
     let path = segment(2);
     for seq in 1..=2 {

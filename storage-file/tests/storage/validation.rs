@@ -11,17 +11,17 @@ use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
 use crate::harness::*;
 use crate::snapshots;
 
-fn confirming(confirmed: RecoveryMode) -> FileLogConfig {
+fn with_mode(confirmed: RecoveryMode) -> FileLogConfig {
     inline_config().confirmed(confirmed)
 }
 
 /// Returns a log of several segments with damage in a middle segment, and the log's store ID.
 fn damaged(seed: u64) -> (SimulatedDisk, StoreId) {
-    damaged_beside(seed, |_| ())
+    damaged_after(seed, |_| ())
 }
 
 /// Returns a damaged log like [`damaged`], and calls `before` on the open log before damaging it.
-fn damaged_beside(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, StoreId) {
+fn damaged_after(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(seed);
     let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 1..=40, 500);
@@ -33,12 +33,12 @@ fn damaged_beside(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, S
 
 /// Returns the contents of all `*.aside` files.
 fn aside(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
-    let names = disk.names(FOLDER).into_iter().filter(|name| name.strip_suffix(".aside").is_some());
-    names.map(|name| disk.bytes(Path::new(FOLDER).join(name)).unwrap()).collect()
+    let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".aside").is_some());
+    names.map(|name| disk.bytes(Path::new(DIRECTORY).join(name)).unwrap()).collect()
 }
 
 #[test]
-fn a_damaged_log_is_set_aside_and_begun_anew_only_in_quarantine() {
+fn damaged_log_is_replaced_only_with_quarantine() {
     let (disk, store) = damaged(1);
     let refusal = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(
@@ -46,7 +46,7 @@ fn a_damaged_log_is_set_aside_and_begun_anew_only_in_quarantine() {
         "{refusal}"
     );
     assert!(aside(&disk).is_empty());
-    let (mut log, recovered) = open(&disk, confirming(RecoveryMode::Quarantine)).unwrap();
+    let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
     assert_eq!(recovered.outline, consensus_api::LogSummary::default());
     assert!(recovered.notes[0].contains("was set aside"), "{:?}", recovered.notes);
@@ -55,52 +55,52 @@ fn a_damaged_log_is_set_aside_and_begun_anew_only_in_quarantine() {
     drop(log);
     // `Quarantine` does not affect an intact log, and `is_substitute` persists without that mode.
     for confirmed in [RecoveryMode::Quarantine, RecoveryMode::Strict] {
-        let (_, again) = open(&disk, confirming(confirmed)).unwrap();
+        let (_, again) = open(&disk, with_mode(confirmed)).unwrap();
         assert_eq!((again.store, again.outline.last()), (recovered.store, consensus_api::Index(1)));
         assert!(again.is_substitute);
     }
     disk.damage(segment(2), |bytes| bytes[4100] ^= 1);
-    assert_ne!(open(&disk, confirming(RecoveryMode::Quarantine)).unwrap().1.store, recovered.store);
+    assert_ne!(open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1.store, recovered.store);
 }
 
 #[test]
-fn a_new_log_is_no_substitute_whatever_was_confirmed() {
-    let (_, recovered) = open(&SimulatedDisk::new(1), confirming(RecoveryMode::Quarantine)).unwrap();
+fn new_log_with_quarantine_is_not_a_substitute() {
+    let (_, recovered) = open(&SimulatedDisk::new(1), with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(!recovered.is_substitute);
 }
 
 #[test]
-fn whatever_operation_the_power_fails_at_a_log_is_set_aside_whole() {
+fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
     for power_off_at in 1..60 {
         let (disk, store) = damaged(power_off_at);
-        is_set_aside_whole(power_off_at, disk, store);
+        assert_fully_set_aside(power_off_at, disk, store);
     }
 }
 
 /// The power fails while the replacement log is being created. That log is set aside too, and its segment 1 has the same name as a file
 /// that an operator put there.
 #[test]
-fn nor_is_anything_that_was_set_aside_written_over() {
+fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
-        let (disk, store) = damaged_beside(power_off_at, |log| snapshots::write(log, 1, b"state").unwrap());
-        let folder = disk.folder(FOLDER);
+        let (disk, store) = damaged_after(power_off_at, |log| snapshots::write(log, 1, b"state").unwrap());
+        let folder = disk.folder(DIRECTORY);
         let first = folder.create("0000000000000001.wal").unwrap();
         first.write_at(b"from the disk of node 2", 0).unwrap();
         first.sync().unwrap();
         folder.sync().unwrap();
-        is_set_aside_whole(power_off_at, disk, store);
+        assert_fully_set_aside(power_off_at, disk, store);
     }
 }
 
 /// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
-fn is_set_aside_whole(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
+fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
     let whole: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
     power_fails_in(&disk, power_off_at);
-    drop(open(&disk, confirming(RecoveryMode::Quarantine)));
+    drop(open(&disk, with_mode(RecoveryMode::Quarantine)));
     disk.crash();
     let recovered = match open(&disk, inline_config()) {
         Ok((_, recovered)) => recovered,
-        Err(StorageError::Corrupt { .. }) => open(&disk, confirming(RecoveryMode::Quarantine)).unwrap().1,
+        Err(StorageError::Corrupt { .. }) => open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1,
         Err(error) => panic!("{power_off_at}: {error}"),
     };
     // Without `is_substitute`, the node could bootstrap a new cluster.
@@ -110,7 +110,7 @@ fn is_set_aside_whole(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
 }
 
 #[test]
-fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
+fn unsafe_truncate_keeps_prefix_and_warns() {
     for place in [50, 4100, 5200, 6200] {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
@@ -119,7 +119,7 @@ fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
             bytes[place % 2048 + 2048] ^= u8::from(place < 4096);
         });
         assert!(matches!(open(&disk, inline_config()), Err(StorageError::Corrupt { .. })));
-        let (log, recovered) = open(&disk, confirming(RecoveryMode::UnsafeTruncate(store))).unwrap();
+        let (log, recovered) = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))).unwrap();
         assert_eq!(recovered.store, store);
         assert!(recovered.notes.iter().any(|note| note.starts_with("UNSAFE")), "{:?}", recovered.notes);
         let last = recovered.outline.last().0;
@@ -132,14 +132,14 @@ fn the_unsafe_cut_keeps_what_precedes_the_damage_and_says_so() {
 }
 
 #[test]
-fn whatever_operation_the_power_fails_at_an_unsafe_cut_is_gone_on_with() {
+fn unsafe_truncate_resumes_after_power_loss() {
     for power_off_at in 1..30 {
         let (disk, store) = damaged(power_off_at);
         let whole = disk.bytes(segment(4)).unwrap();
         power_fails_in(&disk, power_off_at);
-        drop(open(&disk, confirming(RecoveryMode::UnsafeTruncate(store))));
+        drop(open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))));
         disk.crash();
-        let again = open(&disk, confirming(RecoveryMode::UnsafeTruncate(store)));
+        let again = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store)));
         let (_, recovered) = again.unwrap_or_else(|error| panic!("{power_off_at}: {error}"));
         assert!((5..20).contains(&recovered.outline.last().0), "{power_off_at}");
         assert!(aside(&disk).contains(&whole), "{power_off_at}: what was there is nowhere");
@@ -148,17 +148,17 @@ fn whatever_operation_the_power_fails_at_an_unsafe_cut_is_gone_on_with() {
 
 /// Opens the log at `path` with a recovery mode, appends an entry, and closes the log.
 pub(crate) fn attach(path: &Path, confirmed: RecoveryMode) -> Result<Recovered, StorageError> {
-    let (mut log, recovered) = open_at(path, confirming(confirmed))?;
+    let (mut log, recovered) = open_at(path, with_mode(confirmed))?;
     write(&mut log, 1, put([entry(recovered.outline.last().0 + 1, 1, 50)]));
     Ok(recovered)
 }
 
 #[test]
-fn a_copied_folder_is_distinguished_from_the_original() {
+fn copied_directory_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (original, copied) = (dir.path().join("a"), dir.path().join("b"));
     attach(&original, RecoveryMode::Strict).unwrap();
-    copy_folder(&original, &copied);
+    copy_directory(&original, &copied);
     attach(&original, RecoveryMode::Strict).unwrap();
     let refused = attach(&copied, RecoveryMode::Strict).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
@@ -174,25 +174,25 @@ fn a_copied_folder_is_distinguished_from_the_original() {
 /// The backup is restored either into new files, which may reuse the old inode numbers, or over the newer files, which keep their inodes.
 /// In both cases the node must not lose what it acknowledged since the backup.
 #[test]
-fn a_restored_backup_is_distinguished_from_the_log() {
+fn restored_backup_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (log, backup) = (dir.path().join("log"), dir.path().join("backup"));
     for is_written_over in [false, true] {
         for is_open in [false, true] {
             let what = format!("written over {is_written_over}, copied while open {is_open}");
             let _ = std::fs::remove_dir_all(&backup);
-            let options = threaded_config().segment_bytes(1 << 20);
-            let (mut open, recovered) = open_at(&log, options).unwrap();
+            let config = threaded_config().segment_bytes(1 << 20);
+            let (mut open, recovered) = open_at(&log, config).unwrap();
             let last = recovered.outline.last().0;
             if is_open {
                 // Wait for the background jobs of the start.
                 snapshots::latest(&open).unwrap();
-                copy_folder(&log, &backup);
+                copy_directory(&log, &backup);
             }
             write(&mut open, 1, put([entry(last + 1, 1, 50)]));
             drop(open);
             if !is_open {
-                copy_folder(&log, &backup);
+                copy_directory(&log, &backup);
                 attach(&log, RecoveryMode::Strict).unwrap();
             }
             for item in std::fs::read_dir(&log).unwrap().map(Result::unwrap) {
@@ -201,7 +201,7 @@ fn a_restored_backup_is_distinguished_from_the_log() {
                     std::fs::remove_file(item.path()).unwrap();
                 }
             }
-            copy_folder(&backup, &log);
+            copy_directory(&backup, &log);
             let refused = attach(&log, RecoveryMode::Strict).expect_err(&what).to_string();
             assert!(refused.contains("brought back from a copy"), "{what}: {refused}");
             attach(&log, RecoveryMode::AcceptMoved).expect(&what);
@@ -211,7 +211,7 @@ fn a_restored_backup_is_distinguished_from_the_log() {
 
 /// Checks that the storage rejects `SimulatedDisk::copied`, which simulations use as an older copy.
 #[test]
-fn an_older_copy_that_is_brought_back_is_refused() {
+fn restored_older_copy_on_simulated_disk_is_rejected() {
     let (disk, mut log) = new_log(7, inline_config());
     write_entries(&mut log, 1..=1, 50);
     let older = disk.copied(8);
@@ -225,13 +225,13 @@ fn an_older_copy_that_is_brought_back_is_refused() {
 
 /// A file system snapshot has the same inodes and birth times, but on some file systems another file system ID.
 #[test]
-fn a_restored_file_system_snapshot_is_refused_where_it_is_detected() {
+fn restored_file_system_snapshot_with_new_id_is_rejected() {
     let disk = SimulatedDisk::new(17);
     let open_on = |disk: &SimulatedDisk, number: Option<u64>, confirmed| {
         let (plan, mut volume) = (FaultPlan::default(), Volume::default());
         volume.number = number;
         plan.set_volume(volume);
-        open_in(plan.over(disk.folder(FOLDER)), confirming(confirmed))
+        open_in(plan.over(disk.folder(DIRECTORY)), with_mode(confirmed))
     };
     drop(open_on(&disk, Some(1), RecoveryMode::Strict).unwrap());
     let snapshot = disk.fork(18);
@@ -248,35 +248,36 @@ fn a_restored_file_system_snapshot_is_refused_where_it_is_detected() {
 
 /// FAT renumbers files, and the error must give that as the reason.
 #[test]
-fn a_file_system_that_numbers_its_files_anew_is_named_as_the_reason() {
+fn renumbering_file_system_is_named_in_error() {
     let (disk, _) = new_log(19, inline_config());
     let (plan, mut volume) = (FaultPlan::default(), Volume::default());
     volume.renumbers = true;
     plan.set_volume(volume);
-    let folder = plan.over(disk.copied(20).folder(FOLDER));
+    let folder = plan.over(disk.copied(20).folder(DIRECTORY));
     let attach = |config| {
         let mut log = FileLog::open_in_with_config(folder.clone(), config)?;
         log.attach(&identity())
     };
     let config = inline_config();
     let refused = attach(config).unwrap_err().to_string();
-    let is_told =
+    let is_reported =
         ["other numbers at any time", "`FileLogConfig::files_renumbered`"].map(|it| refused.contains(it));
-    assert_eq!(is_told, [true; 2], "{refused}");
+    assert_eq!(is_reported, [true; 2], "{refused}");
     attach(config.files_renumbered(true)).unwrap();
 }
 
 /// Preallocating such a segment would fill the disk with zeros.
 #[test]
-fn a_segment_of_absurd_length_is_refused_by_name() {
-    let options = inline_config().segment_bytes(u64::MAX);
-    let refused =
-        FileLog::open_in_with_config(SimulatedDisk::new(1).folder(FOLDER), options).unwrap_err().to_string();
+fn segment_size_out_of_range_is_rejected() {
+    let config = inline_config().segment_bytes(u64::MAX);
+    let refused = FileLog::open_in_with_config(SimulatedDisk::new(1).folder(DIRECTORY), config)
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("segment_bytes") && refused.contains("64 GiB"), "{refused}");
 }
 
 #[test]
-fn a_log_that_was_removed_is_missed_by_its_snapshots() {
+fn deleted_log_with_remaining_snapshots_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let store = attach(dir.path(), RecoveryMode::Strict).unwrap().store;
     for item in std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
@@ -295,13 +296,13 @@ fn a_log_that_was_removed_is_missed_by_its_snapshots() {
 }
 
 #[test]
-fn no_confirmation_opens_the_log_of_another_node() {
+fn log_of_other_node_is_rejected_in_every_recovery_mode() {
     let disk = SimulatedDisk::new(5);
     let store = open(&disk, inline_config()).unwrap().1.store;
     for confirmed in
         [RecoveryMode::AcceptMoved, RecoveryMode::Quarantine, RecoveryMode::UnsafeTruncate(store)]
     {
-        let mut log = FileLog::open_in_with_config(disk.folder(FOLDER), confirming(confirmed)).unwrap();
+        let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(confirmed)).unwrap();
         let another = Identity { node: consensus_api::NodeId(9), ..identity() };
         assert!(matches!(log.attach(&another), Err(StorageError::Foreign { field: "node", .. })));
     }

@@ -6,7 +6,7 @@ use consensus_api::{
     Entry, EntryKind, Generation, Incarnation, Index, LogTime, Membership, NodeId, Op, ProposalId,
 };
 
-use crate::format::operation::{self, EXTENT_BYTES_MAX, Placed, Seed};
+use crate::format::operation::{self, DecodedOp, EXTENT_BYTES_MAX, Seed};
 
 const SEED: Seed = Seed(7);
 
@@ -25,20 +25,22 @@ fn entry(index: u64, bytes: usize) -> Entry {
 fn operations(entries: &[Entry]) -> usize {
     let ops: Vec<Op> = entries.iter().cloned().map(Op::Put).collect();
     let (mut bytes, mut count, mut rest) = (Vec::new(), 0, &ops[..]);
-    while let Some((first, behind)) = rest.split_first() {
+    while let Some((first, following)) = rest.split_first() {
         let at = bytes.len();
-        let further = operation::encode(first, behind, SEED, &mut bytes);
-        assert!(further == 0 || (bytes.len() - at) as u64 <= EXTENT_BYTES_MAX);
-        rest = &behind[further..];
+        let extra_entries = operation::encode(first, following, SEED, &mut bytes);
+        assert!(extra_entries == 0 || (bytes.len() - at) as u64 <= EXTENT_BYTES_MAX);
+        rest = &following[extra_entries..];
         count += 1;
     }
     let (mut found, mut at) = (Vec::new(), 0);
     while at < bytes.len() {
-        let (Placed::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap() else { panic!() };
-        let told = (entries.first().index, entries.last(), entries.record_bytes());
+        let (DecodedOp::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap() else {
+            panic!()
+        };
+        let printed = (entries.first().index, entries.last(), entries.record_bytes());
         let read: Vec<Entry> = entries.each(Bytes::copy_from_slice).map(Result::unwrap).collect();
         let record_bytes = read.iter().map(Entry::record_len).sum();
-        assert_eq!(told, (read[0].index, read[read.len() - 1].index, record_bytes));
+        assert_eq!(printed, (read[0].index, read[read.len() - 1].index, record_bytes));
         found.extend(read);
         at += taken;
     }
@@ -47,7 +49,7 @@ fn operations(entries: &[Entry]) -> usize {
 }
 
 #[test]
-fn consecutive_entries_share_an_operation_up_to_the_size_that_a_reader_fetches() {
+fn consecutive_entries_share_operation_up_to_extent_size() {
     let of =
         |count: u64, bytes: usize| operations(&(1..=count).map(|at| entry(at, bytes)).collect::<Vec<_>>());
     assert_eq!((of(1, 0), of(2, 0), of(300, 7), of(50, 256)), (1, 1, 1, 1));
@@ -55,7 +57,7 @@ fn consecutive_entries_share_an_operation_up_to_the_size_that_a_reader_fetches()
 }
 
 #[test]
-fn an_entry_that_differs_too_much_gets_its_own_operation() {
+fn entry_outside_run_limits_gets_own_operation() {
     let differs = |change: fn(&mut Entry)| {
         let mut entries = [entry(1, 20), entry(2, 20), entry(3, 20)];
         change(&mut entries[1]);
@@ -81,18 +83,18 @@ fn an_entry_that_differs_too_much_gets_its_own_operation() {
 
 /// See "Entries" in `docs/wire-format.md`.
 #[test]
-fn entries_have_the_same_bytes_as_between_nodes() {
+fn entry_encoding_matches_wire_format() {
     let entries = [entry(1, 300), entry(2, 0), entry(3, 20)];
     let (mut sent, mut kept) = (Vec::new(), Vec::new());
-    let further = run::encode(&entries[0], &mut entries[1..].iter().peekable(), usize::MAX, &mut sent);
+    let extra_entries = run::encode(&entries[0], &mut entries[1..].iter().peekable(), usize::MAX, &mut sent);
     let ops = entries.map(Op::Put);
-    assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut kept), usize::from(further));
+    assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut kept), usize::from(extra_entries));
     assert_eq!(&kept[operation::HEADER_BYTES..][..sent.len()], sent);
 }
 
 /// A sector that was not written still holds old data, possibly an entry with a valid checksum of its own.
 #[test]
-fn an_old_entry_does_not_pass_for_the_one_written_there() {
+fn stale_entry_in_run_fails_joint_checksum() {
     for bytes in [20, 300] {
         let encoded = |content: u8| {
             let second = Entry { body: vec![content; bytes].into(), ..entry(2, bytes) };
@@ -104,14 +106,14 @@ fn an_old_entry_does_not_pass_for_the_one_written_there() {
         let (mut written, earlier) = (encoded(7), encoded(8));
         let second_at = operation::HEADER_BYTES + record::HEADER_BYTES + bytes;
         written[second_at..].copy_from_slice(&earlier[second_at..]);
-        let refusal = operation::decode(&written, SEED).unwrap_err();
-        assert!(refusal.starts_with("entries 1 to 2 have checksum "), "{refusal}");
-        assert_eq!(operation::is_whole(&written, SEED), None);
+        let error = operation::decode(&written, SEED).unwrap_err();
+        assert!(error.starts_with("entries 1 to 2 have checksum "), "{error}");
+        assert_eq!(operation::has_valid_checksums(&written, SEED), None);
     }
 }
 
 #[test]
-fn a_membership_gets_its_own_operation() {
+fn membership_entry_gets_own_operation() {
     let membership = |index: u64| {
         let body = Membership::of_voters([NodeId(index)]).unwrap().encode();
         let mut entry = Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime(1), body);
@@ -124,7 +126,7 @@ fn a_membership_gets_its_own_operation() {
 /// The search in a damaged batch tries every offset, also in bytes that a client has chosen. The search must not hash as many bytes as a
 /// forged header claims.
 #[test]
-fn only_headers_are_read_to_find_the_damaged_entries() {
+fn decode_indices_verifies_only_headers() {
     let mut bytes = Vec::new();
     operation::encode(&Op::HardState(Bytes::from_static(b"a vote")), &[], SEED, &mut bytes);
     assert!(operation::decode(&bytes, SEED).is_ok());

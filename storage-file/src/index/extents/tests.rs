@@ -16,7 +16,7 @@ pub(crate) fn segment(seq: u64) -> Arc<Segment> {
 }
 
 /// Indexes `entries` entries of `bytes` bytes each, `batch` entries per batch. Returns the number of extents and the log size in bytes.
-fn points(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
+fn extent_count(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
     let (mut extents, mut offset) = (Extents::default(), 4096);
     let segment = segment(1);
     for index in 1..=entries {
@@ -35,12 +35,12 @@ fn points(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
 }
 
 #[test]
-fn the_index_has_at_most_one_point_for_every_4_kib_of_log() {
+fn index_has_at_most_one_extent_per_4_kib() {
     for (entries, bytes, batch) in
         [(50_000, 112, 1), (50_000, 112, 1000), (20_000, 360, 16), (5_000, 2_064, 1), (2_000, 4_000, 3)]
     {
-        let (points, log_bytes) = points(entries, bytes, batch);
-        assert!(points as u64 <= log_bytes / 4096 + 1, "{points} points for {log_bytes} bytes");
-        assert!(points > 1);
+        let (extent_count, log_bytes) = extent_count(entries, bytes, batch);
+        assert!(extent_count as u64 <= log_bytes / 4096 + 1, "{extent_count} points for {log_bytes} bytes");
+        assert!(extent_count > 1);
     }
 }

@@ -106,7 +106,7 @@ fn read_all(extents: &Extents) -> Vec<Entry> {
 }
 
 #[test]
-fn in_parts_or_one_by_one_the_log_is_the_same() {
+fn merged_parts_match_single_operations() {
     for seed in 0..40 {
         let (mut prng, mut last) = (Prng(seed), start(seed));
         let (mut written, mut apart) = (Written::new(1), Written::new(1));
@@ -124,13 +124,13 @@ fn in_parts_or_one_by_one_the_log_is_the_same() {
                 (Vec::new(), Body::default(), Vec::new(), &ops[..]);
             while !rest.is_empty() {
                 let at = bytes.len();
-                let (together, behind) = rest.split_at(body.push(rest, written.segment.seed, &mut bytes));
+                let (together, following) = rest.split_at(body.push(rest, written.segment.seed, &mut bytes));
                 push(&mut parts, 0, together, at as u64, bytes.len() - at);
-                rest = behind;
+                rest = following;
             }
             for part in &parts {
                 part.replay(&mut in_parts);
-                extents.take(part, body_at, &written.segment);
+                extents.apply_part(part, body_at, &written.segment);
             }
             for op in &ops {
                 match op {

@@ -11,10 +11,10 @@ use crate::format::segment::{self, UNFINISHED};
 use crate::write::recycled::Recycled;
 
 /// Granularity of zero-filling in bytes. Each chunk is synced before the next, so a sync of the log waits for at most one chunk.
-pub(super) const PIECE_BYTES: u64 = 256 << 10;
+pub(super) const CHUNK_BYTES: u64 = 256 << 10;
 /// Maximum chunk size in bytes. Larger chunks take less disk time, and are used when the log itself writes a lot.
-const PIECE_BYTES_MAX: u64 = 1 << 20;
-static ZEROS: [u8; PIECE_BYTES_MAX as usize] = [0; PIECE_BYTES_MAX as usize];
+const CHUNK_BYTES_MAX: u64 = 1 << 20;
+static ZEROS: [u8; CHUNK_BYTES_MAX as usize] = [0; CHUNK_BYTES_MAX as usize];
 
 /// A spare in progress. The file has a temporary name, so that the next start removes it.
 pub(crate) struct Allocation {
@@ -37,7 +37,7 @@ pub(crate) fn adopt(
     seq: u64,
     bytes: u64,
 ) -> Result<Option<Arc<dyn File>>, StorageError> {
-    let look = || {
+    let open = || {
         let file = folder.open(&segment::file_name(seq))?;
         let mut page = segment::page(&[]);
         if file.size()? != bytes {
@@ -46,7 +46,7 @@ pub(crate) fn adopt(
         file.read_at(&mut page, 0)?;
         Ok((page == segment::page(&segment::SPARE_MAGIC)).then_some(file))
     };
-    look().map_err(StorageError::io("cannot read", folder.path().join(segment::file_name(seq))))
+    open().map_err(StorageError::io("cannot read", folder.path().join(segment::file_name(seq))))
 }
 
 fn unfinished_name(seq: u64) -> String {
@@ -93,12 +93,12 @@ impl Allocation {
         wanted_bytes: impl Fn() -> u64,
     ) -> Result<Self, StorageError> {
         while let missing @ 1.. = wanted_bytes().min(self.bytes).saturating_sub(self.filled) {
-            let piece = missing.min(PIECE_BYTES_MAX);
+            let chunk = missing.min(CHUNK_BYTES_MAX);
             attempt(folder, self.seq, || {
-                self.file.fill_at(&ZEROS[..piece as usize], self.filled)?;
+                self.file.fill_at(&ZEROS[..chunk as usize], self.filled)?;
                 self.file.sync()
             })?;
-            self.filled += piece;
+            self.filled += chunk;
         }
         Ok(self)
     }

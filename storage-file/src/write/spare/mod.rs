@@ -47,12 +47,12 @@ struct State {
     /// True if there was no disk space for the last spare.
     is_full: bool,
     /// True if there was no disk space to write to or extend the current segment.
-    is_lacking: bool,
+    segment_lacks_space: bool,
 }
 
 impl State {
-    const fn has_room(&self) -> bool {
-        !self.is_full && !self.is_lacking
+    const fn has_space(&self) -> bool {
+        !self.is_full && !self.segment_lacks_space
     }
 }
 
@@ -80,8 +80,8 @@ impl Spare {
     /// recycled file if the current segment lacks space.
     pub(crate) fn request(&self, seq: u64, wanted_bytes: u64) {
         let preallocator = &self.preallocator;
-        if lock(&preallocator.state).is_lacking {
-            self.post(Preallocator::give_back);
+        if lock(&preallocator.state).segment_lacks_space {
+            self.post(Preallocator::delete_recycled);
         }
         let mut state = lock(&preallocator.state);
         if state.is_preparing {
@@ -90,14 +90,14 @@ impl Spare {
         } else if state.ready.is_none() {
             state.is_preparing = true;
             drop(state);
-            preallocator.wanted_bytes.store(whole_pieces(wanted_bytes), Ordering::Relaxed);
+            preallocator.wanted_bytes.store(round_up_to_chunk(wanted_bytes), Ordering::Relaxed);
             self.post(move |preallocator| preallocator.begin(seq));
         }
     }
 
     /// Fills the first `wanted_bytes` of the spare in progress. Posts no job unless the target grows by at least one chunk.
     pub(crate) fn fill(&self, wanted_bytes: u64) {
-        let wanted_bytes = whole_pieces(wanted_bytes);
+        let wanted_bytes = round_up_to_chunk(wanted_bytes);
         if self.preallocator.wanted_bytes.load(Ordering::Relaxed) < wanted_bytes {
             self.preallocator.wanted_bytes.fetch_max(wanted_bytes, Ordering::Relaxed);
             self.post(Preallocator::continue_begun);
@@ -121,15 +121,15 @@ impl Spare {
 
     /// Returns whether there was no disk space for a spare or for the current segment.
     pub(crate) fn is_full(&self) -> bool {
-        !lock(&self.preallocator.state).has_room()
+        !lock(&self.preallocator.state).has_space()
     }
 
     /// Records whether the current segment lacks disk space.
-    pub(crate) fn set_lacking(&self, is_lacking: bool) {
+    pub(crate) fn set_segment_lacks_space(&self, segment_lacks_space: bool) {
         let mut state = lock(&self.preallocator.state);
-        if state.is_lacking || is_lacking {
-            state.is_lacking = is_lacking;
-            self.preallocator.shared.set_full(!state.has_room());
+        if state.segment_lacks_space || segment_lacks_space {
+            state.segment_lacks_space = segment_lacks_space;
+            self.preallocator.shared.set_full(!state.has_space());
         }
     }
 }
@@ -141,13 +141,13 @@ impl Drop for Spare {
     }
 }
 
-const fn whole_pieces(bytes: u64) -> u64 {
-    bytes.div_ceil(allocation::PIECE_BYTES).saturating_mul(allocation::PIECE_BYTES)
+const fn round_up_to_chunk(bytes: u64) -> u64 {
+    bytes.div_ceil(allocation::CHUNK_BYTES).saturating_mul(allocation::CHUNK_BYTES)
 }
 
 impl Preallocator {
-    fn give_back(&self) {
-        if let Err(error) = self.recycled.give_back() {
+    fn delete_recycled(&self) {
+        if let Err(error) = self.recycled.delete_recycled() {
             tracing::warn!(%error, "cannot remove a file that is no longer needed; trying again later");
         }
     }
@@ -179,8 +179,8 @@ impl Preallocator {
         state.is_preparing = false;
         state.is_full = matches!(finished, Err(StorageError::Full { .. }));
         // The log can continue in the spare, so the current segment need not be extended.
-        state.is_lacking &= finished.is_err();
-        self.shared.set_full(!state.has_room());
+        state.segment_lacks_space &= finished.is_err();
+        self.shared.set_full(!state.has_space());
         state.ready = match finished {
             Err(StorageError::Full { .. }) => None,
             // The log continues in the current segment, and requests a spare again later.

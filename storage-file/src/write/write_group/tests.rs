@@ -47,7 +47,7 @@ fn batches() -> Vec<Batch> {
 }
 
 #[test]
-fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
+fn batch_reseeded_for_new_segment_matches_direct_encoding() {
     let (first, second) = (Seed::of(1), Seed::of(2));
     for encoded_for in [first, second] {
         let mut group = WriteGroup::default();
@@ -65,7 +65,7 @@ fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
                     &position,
                     &mut expected,
                 );
-                assert_eq!(group.seal(number, &position), checksum, "{number}");
+                assert_eq!(group.write_header(number, &position), checksum, "{number}");
                 let range = group.batches()[number].start..group.batches()[number].end;
                 assert!(group.bytes()[range] == expected, "{number}: the bytes differ");
             }
@@ -74,7 +74,7 @@ fn a_batch_that_was_encoded_for_another_segment_has_the_bytes_for_this_one() {
 }
 
 #[test]
-fn a_group_tells_which_of_its_batches_wait_and_is_used_again() {
+fn write_group_tracks_written_batches_and_is_reusable() {
     let mut group = WriteGroup::default();
     assert!(group.is_done(), "there is nothing to write");
     for round in 0..2 {

@@ -13,11 +13,11 @@ use crate::reader::read_extent;
 /// Maximum size in bytes of a small log, whose entries are copied forward.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
 /// All small logs together take at most `1 / SMALL_DIVISOR` of the allowed segments, which bounds write amplification.
-const SMALL_PART: u64 = 16;
+const SMALL_DIVISOR: u64 = 16;
 /// Maximum bytes copied in one step, except for a single large entry. Bounds the delay of submitted batches.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// One step copies at most `1 / STEP_DIVISOR` of a small segment.
-const STEP_PART: u64 = 8;
+const STEP_DIVISOR: u64 = 8;
 
 /// Plan and progress of log cleaning.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Writer {
             return Ok(false);
         }
         self.group.clear();
-        let mut left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_PART);
+        let mut left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_DIVISOR);
         while left > 0
             && let Some((id, mut copied)) = self.cleaning.logs.pop()
         {
@@ -98,7 +98,7 @@ impl Writer {
             // Abandon the copy: waiting for space would block the compactions that free space.
             self.group.clear();
             self.cleaning.logs.clear();
-            self.spare.set_lacking(false);
+            self.spare.set_segment_lacks_space(false);
         }
     }
 
@@ -134,7 +134,7 @@ impl Writer {
         let small_bytes = if is_full && !copies_all {
             0 // a partial copy would free nothing, and take the space that votes and compactions need
         } else {
-            SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_PART / groups)
+            SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_DIVISOR / groups)
         };
         let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
         self.cleaning.logs.extend(copied.map(|(id, _)| (*id, Index::ZERO)));

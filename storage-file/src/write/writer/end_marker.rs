@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use consensus_api::StorageError;
 
-use super::{MARK_BYTES, Writer};
+use super::{EMPTY_BATCH_BYTES, Writer};
 use crate::format::batch::PAGE_BYTES;
 
 const SECTOR_BYTES: u64 = 512;
 
 /// Kind of end marker. Each marker consists of 2 empty batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mark {
+pub(crate) enum EndMarker {
     /// The log is idle. The first batch pads the current sector, so that the second batch is in the next sector.
     Idle,
     /// The log is closed. The second batch begins a page, at least one page after the end of the data.
@@ -23,14 +23,14 @@ impl Writer {
     /// Pads the last sector of the write group with an empty batch. The next batch will record the group as durable, and one damaged
     /// sector must not destroy both. Skipped if hard state and compactions need the space.
     pub(super) fn fill_sector(&mut self) {
-        let filled = (self.end + MARK_BYTES).next_multiple_of(SECTOR_BYTES);
+        let filled = (self.end + EMPTY_BATCH_BYTES).next_multiple_of(SECTOR_BYTES);
         let is_open = !self.run.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
         if is_open
             && self.run.end == self.group.bytes().len()
-            && self.fits(filled - self.end + self.kept_bytes() / 4)
+            && self.fits(filled - self.end + self.reserved_bytes() / 4)
         {
             let position = self.position(false);
-            let checksum = self.group.fill((filled - self.end - MARK_BYTES) as usize, &position);
+            let checksum = self.group.fill((filled - self.end - EMPTY_BATCH_BYTES) as usize, &position);
             self.run.end = self.group.bytes().len();
             self.advance(filled - self.end, checksum);
         }
@@ -45,19 +45,19 @@ impl Writer {
     ///
     /// The 2 batches of the marker are in different blocks, so that damage to the end of the log leaves one of them. On a full disk the
     /// marker may be omitted.
-    pub(crate) fn mark(&mut self, mark: Mark) -> Result<(), StorageError> {
+    pub(crate) fn mark(&mut self, mark: EndMarker) -> Result<(), StorageError> {
         self.unmarked_since = None;
-        if !self.catch_up()? {
+        if !self.retry_pending_write()? {
             return Ok(());
         }
         let (apart_bytes, block_bytes) = match mark {
-            Mark::Idle => (MARK_BYTES, SECTOR_BYTES),
-            Mark::Closed => (PAGE_BYTES, PAGE_BYTES),
+            EndMarker::Idle => (EMPTY_BATCH_BYTES, SECTOR_BYTES),
+            EndMarker::Closed => (PAGE_BYTES, PAGE_BYTES),
         };
-        if self.make_room(apart_bytes + block_bytes + MARK_BYTES)? {
+        if self.ensure_space(apart_bytes + block_bytes + EMPTY_BATCH_BYTES)? {
             let second = (self.end + apart_bytes).next_multiple_of(block_bytes);
-            self.encode(&[], (second - self.end - MARK_BYTES) as usize, false);
-            self.encode(&[], 0, mark == Mark::Closed);
+            self.encode(&[], (second - self.end - EMPTY_BATCH_BYTES) as usize, false);
+            self.encode(&[], 0, mark == EndMarker::Closed);
         }
         self.flush().map(drop)
     }

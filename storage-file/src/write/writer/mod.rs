@@ -26,26 +26,26 @@ use crate::write::recycled::Recycled;
 use crate::write::spare::Spare;
 use crate::write::write_group::{Encoded, WriteGroup};
 use cleaning::Cleaning;
-pub(crate) use end_marker::Mark;
+pub(crate) use end_marker::EndMarker;
 use rotation::Seal;
 pub(crate) use rotation::create_first;
 pub(crate) use start::{Found, Resources};
 
 /// Bytes reserved at the end of a segment for one empty batch, which records an extension of the segment.
-const MARK_BYTES: u64 = batch::HEADER_BYTES as u64;
+const EMPTY_BATCH_BYTES: u64 = batch::HEADER_BYTES as u64;
 /// Bytes by which a segment is extended when the next segment is not ready.
 const EXTENSION_BYTES: u64 = 1 << 20;
 /// Bytes reserved in a segment for hard state and compactions. Capped at an eighth of a small segment.
-const KEPT_BYTES: u64 = 64 << 10;
+const RESERVED_BYTES: u64 = 64 << 10;
 /// Minimum segment size in bytes for preallocating the next segment gradually. A write group takes at most a quarter of this size.
-const PACED_BYTES_MIN: u64 = 16 << 20;
+const GRADUAL_FILL_BYTES_MIN: u64 = 16 << 20;
 /// A segment is nearly full when less than `1 / NEARLY_FULL_DIVISOR` of it is free. That space is for the writes in flight when the log
 /// reports the condition.
-const ENDING_PART: u64 = 4;
+const NEARLY_FULL_DIVISOR: u64 = 4;
 
 /// Interval for renewing the copy guard (`PLACE`). After a kill, a restored copy of the directory that is younger than this interval may
 /// go undetected.
-const COPIES_PASS_FOR: Duration = Duration::from_secs(10);
+const COPY_GUARD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Appends batches to the current segment, and rotates, extends and removes segments.
 pub(crate) struct Writer {
@@ -57,7 +57,7 @@ pub(crate) struct Writer {
     spare: Spare,
     /// End of the startup phase, during which the spare is filled only at the log's write rate. Zero-filling would delay the syncs of
     /// startup and the first election.
-    starts_until: Option<Instant>,
+    startup_ends_at: Option<Instant>,
     segment_bytes: u64,
     shared_segments_max: u64,
     cleaning: Cleaning,
@@ -85,7 +85,7 @@ pub(crate) struct Writer {
     staged: usize,
     /// True if writing staged batches failed on a full disk: some file systems need new space even to overwrite. The write is retried
     /// before any other write.
-    lacks_room: bool,
+    write_lacked_space: bool,
     next_batch: u64,
     durable_batch: u64,
     prev_checksum: u32,
@@ -96,7 +96,7 @@ pub(crate) struct Writer {
     /// Number of the segment in which the current or next write group begins.
     group_began_in: u64,
     /// Oldest segment that new batch headers record as needed.
-    oldest_claimed: u64,
+    oldest_recorded: u64,
     /// Segments before this number can be removed after the next sync, which makes the header that records the number durable.
     removable: Option<u64>,
     /// Seal to write to the previous segment after the next sync.
@@ -130,8 +130,8 @@ impl Writer {
         self.last_written = last.unwrap_or(self.last_written);
         self.index(first..end);
         self.end_copying();
-        self.spare.fill(self.wanted_of_next());
-        self.shared.set_ending(self.capacity - self.end < self.segment_bytes / ENDING_PART);
+        self.spare.fill(self.spare_target_bytes());
+        self.shared.set_nearly_full(self.capacity - self.end < self.segment_bytes / NEARLY_FULL_DIVISOR);
         self.group_began_in = self.segment.header.seq;
         Ok(durable)
     }
@@ -144,7 +144,7 @@ impl Writer {
             }
             self.staged += 1;
         }
-        if !self.lacks_room {
+        if !self.write_lacked_space {
             self.fill_sector();
         }
         Ok(())
@@ -172,14 +172,14 @@ impl Writer {
     fn stage(&mut self, number: usize, batch: &Encoded) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
         let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
-        let kept = if holds_entries { self.kept_bytes() } else { 0 };
-        if !self.make_room(bytes + kept)? {
+        let kept = if holds_entries { self.reserved_bytes() } else { 0 };
+        if !self.ensure_space(bytes + kept)? {
             return Ok(false);
         }
         self.shared.logs().summarize(self.group.parts(batch));
         self.is_fresh = false;
         let position = self.position(false);
-        let checksum = self.group.seal(number, &position);
+        let checksum = self.group.write_header(number, &position);
         if self.run.is_empty() {
             self.run = batch.start..batch.start;
         }
@@ -192,7 +192,7 @@ impl Writer {
 
     /// Ensures space for `bytes` more bytes: in the current segment, by rotating if the spare is ready, or by extending the segment.
     /// Returns `false` if the disk is full.
-    fn make_room(&mut self, bytes: u64) -> Result<bool, StorageError> {
+    fn ensure_space(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if self.fits(bytes) {
             return Ok(true);
         }
@@ -201,19 +201,19 @@ impl Writer {
                 return Ok(false);
             }
             if let Some(file) = self.spare.take()? {
-                self.move_on(file, self.next_batch - 1)?;
+                self.rotate(file, self.next_batch - 1)?;
             }
         }
         Ok(self.fits(bytes) || self.extend(bytes)?)
     }
 
     /// Returns the bytes of a segment that entries must leave free for hard state and compactions.
-    fn kept_bytes(&self) -> u64 {
-        KEPT_BYTES.min(self.segment_bytes / 8)
+    fn reserved_bytes(&self) -> u64 {
+        RESERVED_BYTES.min(self.segment_bytes / 8)
     }
 
     const fn fits(&self, bytes: u64) -> bool {
-        self.end + bytes + MARK_BYTES <= self.capacity
+        self.end + bytes + EMPTY_BATCH_BYTES <= self.capacity
     }
 
     /// Extends the segment durably, and records the new length in an empty batch, so that recovery detects a truncated file. Returns
@@ -223,7 +223,7 @@ impl Writer {
             return Ok(false);
         }
         let (file, path) = (&self.file, &self.segment.path);
-        let wanted = self.end + bytes + 2 * MARK_BYTES;
+        let wanted = self.end + bytes + 2 * EMPTY_BATCH_BYTES;
         let step = EXTENSION_BYTES.min(self.segment_bytes);
         let capacity = wanted.max(self.capacity + step).next_multiple_of(PAGE_BYTES);
         let zeros = vec![0; EXTENSION_BYTES.min(capacity - self.capacity) as usize];
@@ -234,7 +234,7 @@ impl Writer {
                 Err(error) if is_full(&error) => {
                     // The extension holds no data yet. If shrinking fails, the file is only longer than necessary.
                     drop(file.set_size(self.capacity));
-                    self.spare.set_lacking(true);
+                    self.spare.set_segment_lacks_space(true);
                     return Ok(false);
                 }
                 written => written.map_err(StorageError::io("cannot extend", path))?,
@@ -243,8 +243,8 @@ impl Writer {
         }
         file.sync().map_err(StorageError::io("cannot sync", path))?;
         self.capacity = capacity;
-        self.spare.set_lacking(false);
-        self.request_room();
+        self.spare.set_segment_lacks_space(false);
+        self.request_whole_spare();
         self.encode(&[], 0, false);
         Ok(true)
     }
@@ -259,13 +259,13 @@ impl Writer {
 
     /// Returns the position and header fields for the next batch.
     fn position(&self, is_end: bool) -> BatchPosition {
-        let needed = self.segment.header.seq - self.oldest_claimed;
+        let needed = self.segment.header.seq - self.oldest_recorded;
         let header = BatchHeader {
             seq: self.next_batch,
             durable_seq: self.durable_batch,
             prev_checksum: self.prev_checksum,
             file_pages: u32::try_from(self.capacity / PAGE_BYTES).unwrap_or(u32::MAX),
-            reach: u32::try_from(needed + 1).unwrap_or(0),
+            segments_needed: u32::try_from(needed + 1).unwrap_or(0),
             is_end,
             ..BatchHeader::default()
         };
@@ -286,35 +286,35 @@ impl Writer {
         let offset = self.end - (self.buffer.len() + self.run.len()) as u64;
         let ends = (self.buffer.len(), self.run.end);
         self.fill_page(offset);
-        let written = self.write_pieces(offset);
+        let written = self.write_buffers(offset);
         if written.as_ref().is_err_and(is_full) {
             self.buffer.truncate(ends.0);
             self.run.end = ends.1;
-            self.lacks_room = true;
-            self.spare.set_lacking(true);
+            self.write_lacked_space = true;
+            self.spare.set_segment_lacks_space(true);
             return Ok(false);
         }
         written.map_err(StorageError::io("cannot write to", &self.segment.path))?;
         self.buffer.clear();
         self.run = 0..0;
-        if std::mem::take(&mut self.lacks_room) {
-            self.spare.set_lacking(false);
+        if std::mem::take(&mut self.write_lacked_space) {
+            self.spare.set_segment_lacks_space(false);
         }
         Ok(true)
     }
 
-    fn write_pieces(&self, mut offset: u64) -> io::Result<()> {
+    fn write_buffers(&self, mut offset: u64) -> io::Result<()> {
         let run = &self.group.bytes()[self.run.clone()];
-        for piece in [&self.buffer[..], run].into_iter().filter(|piece| !piece.is_empty()) {
-            self.file.write_at(piece, offset)?;
-            offset += piece.len() as u64;
+        for chunk in [&self.buffer[..], run].into_iter().filter(|chunk| !chunk.is_empty()) {
+            self.file.write_at(chunk, offset)?;
+            offset += chunk.len() as u64;
         }
         Ok(())
     }
 
     /// Retries a write that failed on a full disk. Returns whether no such write is pending any more.
-    pub(crate) fn catch_up(&mut self) -> Result<bool, StorageError> {
-        Ok(!self.lacks_room || self.flush()?)
+    pub(crate) fn retry_pending_write(&mut self) -> Result<bool, StorageError> {
+        Ok(!self.write_lacked_space || self.flush()?)
     }
 
     /// Pads the write that begins at `start` with zeros to the end of a page that was not written before. Otherwise the kernel would have
@@ -352,15 +352,15 @@ impl Writer {
     }
 
     /// Renews the copy guard if [`COPY_GUARD_INTERVAL`] has passed. Called after writes.
-    pub(crate) fn outdate_copies(&mut self) {
-        if self.copy_guard_renewed_at.elapsed() >= COPIES_PASS_FOR {
+    pub(crate) fn renew_copy_guard_if_due(&mut self) {
+        if self.copy_guard_renewed_at.elapsed() >= COPY_GUARD_INTERVAL {
             self.renew_copy_guard();
         }
     }
 
     /// Closes the log with a durable end marker.
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
-        self.mark(Mark::Closed)?;
+        self.mark(EndMarker::Closed)?;
         self.sync()?;
         self.renew_copy_guard();
         Ok(())
@@ -376,16 +376,16 @@ impl Writer {
     }
 
     /// Requests the whole next segment at once, because the current segment is full or an earlier request found no space.
-    pub(crate) fn request_room(&self) {
+    pub(crate) fn request_whole_spare(&self) {
         self.spare.request(self.segment.header.seq + 1, self.segment_bytes);
     }
 
     /// Returns how many bytes of the spare should be filled by now, so that the spare is ready when the current segment is 3/4 full.
     /// Outside the startup phase, returns the whole size if a few writes could fill the current segment, as with the short first segment
     /// after a start.
-    fn wanted_of_next(&self) -> u64 {
-        let is_paced = self.capacity.min(self.segment_bytes) >= PACED_BYTES_MIN
-            || self.rest_of_start().is_some_and(|rest| !rest.is_zero());
-        if is_paced { self.end + self.end / 3 } else { self.segment_bytes }
+    fn spare_target_bytes(&self) -> u64 {
+        let is_gradual = self.capacity.min(self.segment_bytes) >= GRADUAL_FILL_BYTES_MIN
+            || self.startup_remaining().is_some_and(|rest| !rest.is_zero());
+        if is_gradual { self.end + self.end / 3 } else { self.segment_bytes }
     }
 }

@@ -14,7 +14,7 @@ use crate::format::copy_guard;
 use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::mutex::lock;
 use crate::recovery;
-use crate::write::recycled::KEPT_MAX;
+use crate::write::recycled::RECYCLED_MAX;
 use crate::write::spare;
 
 /// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's length. Nothing is written yet: the
@@ -57,13 +57,13 @@ pub(super) struct Seal {
     end: u64,
     bytes: [u8; HEADER_BYTES],
     /// True if the file is truncated at `end` before the seal is written.
-    pub(super) is_cut: bool,
+    pub(super) is_truncated: bool,
 }
 
 impl Seal {
     /// Encodes the seal: a batch header with a number that cannot follow, which records the skipped batch as durable. If the next segment
     /// exists, recovery ignores the seal. Otherwise the seal proves that a segment is missing.
-    pub(super) fn new(segment: &Arc<Segment>, end: u64, first_of_next: u64, is_cut: bool) -> Self {
+    pub(super) fn new(segment: &Arc<Segment>, end: u64, first_of_next: u64, is_truncated: bool) -> Self {
         let header = BatchHeader {
             seq: first_of_next + 1,
             durable_seq: first_of_next,
@@ -71,7 +71,7 @@ impl Seal {
             ..BatchHeader::default()
         };
         let (bytes, _) = header.encode(segment.seed, end);
-        Self { segment: segment.clone(), end, bytes, is_cut }
+        Self { segment: segment.clone(), end, bytes, is_truncated }
     }
 
     /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may have exited before writing the seal.
@@ -81,7 +81,7 @@ impl Seal {
 
     fn write(&self, folder: &dyn Folder) -> io::Result<()> {
         let file = self.segment.file(folder)?;
-        if self.is_cut {
+        if self.is_truncated {
             file.set_size(self.end)?;
         }
         file.write_at(&self.bytes, self.end)?;
@@ -92,7 +92,7 @@ impl Seal {
 impl Writer {
     /// Starts the next segment in `file`, with a checkpoint of all state that must survive the removal of older segments. All earlier
     /// batches must be synced.
-    pub(super) fn move_on(&mut self, file: Arc<dyn File>, prev_last_batch: u64) -> Result<(), StorageError> {
+    pub(super) fn rotate(&mut self, file: Arc<dyn File>, prev_last_batch: u64) -> Result<(), StorageError> {
         let oldest_needed = self.oldest_needed();
         let seq = self.segment.header.seq + 1;
         let (segment, page) = begin(&*self.folder, file.clone(), |salt, prepared_bytes| SegmentHeader {
@@ -114,31 +114,31 @@ impl Writer {
         self.shared.set_seed(self.segment.seed);
         self.end = segment::HEADER_BYTES;
         self.buffer = page;
-        self.oldest_claimed = oldest_needed;
+        self.oldest_recorded = oldest_needed;
         self.removable = Some(oldest_needed);
-        let head = self.shared.logs().head();
-        if !head.is_empty() {
-            let bytes = batch::encoded_len(&head) as u64;
+        let checkpoint = self.shared.logs().checkpoint();
+        if !checkpoint.is_empty() {
+            let bytes = batch::encoded_len(&checkpoint) as u64;
             if !self.fits(bytes) && !self.extend(bytes)? {
                 return Err(StorageError::Full { path: self.folder.path().to_owned() });
             }
-            self.encode(&head, 0, false);
+            self.encode(&checkpoint, 0, false);
         }
         self.is_fresh = true;
         self.cleaning.is_planned = false;
-        self.spare.set_lacking(false);
+        self.spare.set_segment_lacks_space(false);
         let mut segments = lock(&self.segments);
         segments.push_back(self.segment.clone());
         recovery::close_older(segments.iter());
         drop(segments);
-        self.spare.request(seq + 1, self.wanted_of_next());
+        self.spare.request(seq + 1, self.spare_target_bytes());
         Ok(())
     }
 
     /// Returns the format version for a new segment. A directory that only ever had group 0 stays readable for versions without groups.
     pub(super) fn format_version(&self) -> u16 {
         if self.shared.logs().is_shared() {
-            segment::FORMAT_VERSION_OF_GROUPS
+            segment::FORMAT_VERSION_WITH_GROUPS
         } else {
             segment::FORMAT_VERSION
         }
@@ -186,17 +186,17 @@ impl Writer {
     /// Removes the segments without live entries after a compaction. First records the oldest needed segment durably, so that recovery
     /// detects a missing segment.
     pub(crate) fn free_compacted(&mut self) -> Result<(), StorageError> {
-        if !self.has_compacted || !self.catch_up()? {
+        if !self.has_compacted || !self.retry_pending_write()? {
             return Ok(());
         }
         let oldest = lock(&self.segments).front().map_or(u64::MAX, |oldest| oldest.header.seq);
         let needed = self.oldest_needed();
         if needed > oldest {
-            if !self.make_room(super::MARK_BYTES)? {
+            if !self.ensure_space(super::EMPTY_BATCH_BYTES)? {
                 return Ok(());
             }
-            self.oldest_claimed = self.oldest_claimed.max(needed);
-            self.removable = Some(self.oldest_claimed);
+            self.oldest_recorded = self.oldest_recorded.max(needed);
+            self.removable = Some(self.oldest_recorded);
             self.encode(&[], 0, false);
             if !self.sync()? {
                 return Ok(());
@@ -213,7 +213,7 @@ impl Writer {
             (self.folder.clone(), self.segments.clone(), self.recycled.clone());
         // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
         let kept_max =
-            KEPT_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
+            RECYCLED_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
@@ -227,7 +227,7 @@ impl Writer {
                 };
                 let removed = file.and_then(|file| {
                     if let Some(file) = file.clone().filter(|_| !is_unread) {
-                        segment.outlive_name(file);
+                        segment.keep_open(file);
                     }
                     // Each removal is durable before the next, so that a crash cannot restore an older segment without the newer segment.
                     recycled.dispose(seq, file.as_deref().filter(|_| is_unread), kept_max)

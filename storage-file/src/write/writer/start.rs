@@ -13,7 +13,7 @@ use consensus_api::{StorageError, StoreId, WriteSeq};
 
 use super::cleaning::Cleaning;
 use super::rotation::{Seal, begin};
-use super::{Mark, PACED_BYTES_MIN, Writer};
+use super::{EndMarker, GRADUAL_FILL_BYTES_MIN, Writer};
 use crate::disk::{File, Folder};
 use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::format::operation::Seed;
@@ -31,7 +31,7 @@ use crate::write::write_group::WriteGroup;
 /// Size in bytes of the first segment after a start. The segment is small so that startup need not wait for a full preallocation.
 const FIRST_BYTES: u64 = 1 << 20;
 /// Length of the startup phase, during which no whole spare is preallocated.
-const START: Duration = Duration::from_millis(500);
+const STARTUP_PHASE: Duration = Duration::from_millis(500);
 
 /// Directory, threads and settings that the writer shares with the rest of the log.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ pub(crate) struct Found {
 }
 
 /// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down to `least`.
-fn with_fewer<T>(
+fn retry_smaller<T>(
     mut bytes: u64,
     least: u64,
     attempt: impl Fn(u64) -> Result<T, StorageError>,
@@ -72,7 +72,7 @@ fn with_fewer<T>(
 }
 
 /// A copy of a small last segment, ready to be renamed over the original.
-struct Successor {
+struct Replacement {
     segment: Arc<Segment>,
     allocation: Allocation,
     contents: Contents,
@@ -86,7 +86,7 @@ impl Writer {
         let Resources { folder, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
             resources;
         let Found { store, segments, last, spare } = found;
-        let spare_can_wait = segment_bytes >= PACED_BYTES_MIN && !spares.is_inline();
+        let spare_can_wait = segment_bytes >= GRADUAL_FILL_BYTES_MIN && !spares.is_inline();
         let spare =
             Spare::new(folder.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
         let file =
@@ -97,7 +97,7 @@ impl Writer {
             background,
             recycled,
             spare,
-            starts_until: spare_can_wait.then(|| Instant::now() + START),
+            startup_ends_at: spare_can_wait.then(|| Instant::now() + STARTUP_PHASE),
             segment_bytes,
             shared_segments_max,
             cleaning: Cleaning::default(),
@@ -113,14 +113,14 @@ impl Writer {
             buffer: Vec::new(),
             placed: Vec::new(),
             staged: 0,
-            lacks_room: false,
+            write_lacked_space: false,
             next_batch: last.next_batch,
             durable_batch: last.last_batch,
             prev_checksum: 0,
             unmarked_since: None,
             has_compacted: false,
             group_began_in: last.segment.header.seq,
-            oldest_claimed: 0,
+            oldest_recorded: 0,
             removable: None,
             unsealed: None,
             copy_guard_renewed_at: Instant::now(),
@@ -138,14 +138,14 @@ impl Writer {
 
     /// Returns the remaining time of the startup phase, or `None` once [`end_startup_if_due`](Self::end_startup_if_due) has ended the
     /// phase.
-    pub(crate) fn rest_of_start(&self) -> Option<Duration> {
-        self.starts_until.map(|until| until.saturating_duration_since(Instant::now()))
+    pub(crate) fn startup_remaining(&self) -> Option<Duration> {
+        self.startup_ends_at.map(|until| until.saturating_duration_since(Instant::now()))
     }
 
     /// Ends the startup phase if its time is up, and starts filling the spare.
-    pub(crate) fn end_start_if_due(&mut self) {
-        if self.starts_until.take_if(|until| *until <= Instant::now()).is_some() {
-            self.spare.fill(self.wanted_of_next());
+    pub(crate) fn end_startup_if_due(&mut self) {
+        if self.startup_ends_at.take_if(|until| *until <= Instant::now()).is_some() {
+            self.spare.fill(self.spare_target_bytes());
         }
     }
 
@@ -154,37 +154,37 @@ impl Writer {
         let first_bytes = self.segment_bytes.min(FIRST_BYTES);
         let oldest = lock(&self.segments).front().map_or(0, |oldest| oldest.header.seq);
         // If a snapshot has replaced missing segments, only the checkpoint of a new segment records that.
-        let mut is_whole = oldest <= last.oldest_needed;
+        let mut is_complete = oldest <= last.oldest_needed;
         // A crash may have torn off the last segment's checkpoint. Then only older segments have the votes, and a new checkpoint must
         // repeat them.
-        let mut has_head = last.has_operations || self.shared.logs().head().is_empty();
-        has_head |= mutated("file/segment-without-its-head");
-        is_whole &= has_head;
+        let mut has_checkpoint = last.has_operations || self.shared.logs().checkpoint().is_empty();
+        has_checkpoint |= mutated("file/segment-without-its-head");
+        is_complete &= has_checkpoint;
         let replaces = self.replaces_safely()?;
-        if is_whole && !replaces && self.is_resumable(last) {
+        if is_complete && !replaces && self.is_resumable(last) {
             return self.resume(last);
         }
-        if is_whole
+        if is_complete
             && replaces
-            && let Some(successor) = self.prepare_successor(last, first_bytes)?
+            && let Some(replacement) = self.prepare_replacement(last, first_bytes)?
         {
-            return self.succeed(successor);
+            return self.replace_last_segment(replacement);
         }
-        self.follow(last, first_bytes)
+        self.start_next_segment(last, first_bytes)
     }
 
     /// Returns whether the last segment has a checkpoint, the current format version, no torn tail, and free space.
     fn is_resumable(&self, last: &LastSegment) -> bool {
         let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
-        let has_room = last.end + self.kept_bytes() + super::MARK_BYTES <= last.capacity;
-        last.end > segment::HEADER_BYTES && is_current && !last.is_torn && has_room
+        let has_space = last.end + self.reserved_bytes() + super::EMPTY_BATCH_BYTES <= last.capacity;
+        last.end > segment::HEADER_BYTES && is_current && !last.is_torn && has_space
     }
 
     /// Continues in the last segment, as if the log had never been closed.
     fn resume(&mut self, last: &LastSegment) -> Result<(), StorageError> {
         self.capacity = last.capacity;
         self.prev_checksum = last.last_checksum;
-        self.oldest_claimed = last.oldest_needed;
+        self.oldest_recorded = last.oldest_needed;
         self.removable = Some(last.oldest_needed);
         // The previous process may have exited before it recorded that segments are no longer needed.
         self.has_compacted = true;
@@ -193,26 +193,27 @@ impl Writer {
         self.unsealed = segments.iter().rev().nth(1).map(|prev| Seal::again(prev, &header));
         drop(segments);
         self.shared.set_seed(self.segment.seed);
-        self.spare.request(header.seq + 1, self.wanted_of_next());
+        self.spare.request(header.seq + 1, self.spare_target_bytes());
         // Write a new end marker: directly after the marker of a closed log, a damaged batch would look like stale data of a recycled
         // file.
-        self.mark(Mark::Idle)
+        self.mark(EndMarker::Idle)
     }
 
     /// Starts a new segment after `last`. The new header records where `last` ends.
-    fn follow(&mut self, last: &LastSegment, first_bytes: u64) -> Result<(), StorageError> {
+    fn start_next_segment(&mut self, last: &LastSegment, first_bytes: u64) -> Result<(), StorageError> {
         let file = if let Some(ready) = self.spare.take()? {
             ready
         } else {
             let (folder, seq) = (&*self.folder, last.segment.header.seq + 1);
             // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
-            let head_bytes = batch::encoded_len(&self.shared.logs().head()) as u64 + super::MARK_BYTES;
-            let least = segment::HEADER_BYTES + head_bytes.next_multiple_of(segment::HEADER_BYTES);
-            with_fewer(first_bytes.max(least), least, |bytes| spare::prepare(folder, seq, bytes))?
+            let checkpoint_bytes =
+                batch::encoded_len(&self.shared.logs().checkpoint()) as u64 + super::EMPTY_BATCH_BYTES;
+            let least = segment::HEADER_BYTES + checkpoint_bytes.next_multiple_of(segment::HEADER_BYTES);
+            retry_smaller(first_bytes.max(least), least, |bytes| spare::prepare(folder, seq, bytes))?
         };
-        self.move_on(file, last.last_batch)?;
+        self.rotate(file, last.last_batch)?;
         if let Some(seal) = &mut self.unsealed {
-            seal.is_cut = true;
+            seal.is_truncated = true;
         }
         Ok(())
     }
@@ -220,7 +221,11 @@ impl Writer {
     /// Copies the last segment's content into a new file of up to `bytes` bytes. Returns `None` if there is no space for both files, or
     /// if the content would fill more than half of the file. The limit ensures that at least as much is written again before the next
     /// segment starts.
-    fn prepare_successor(&self, last: &LastSegment, bytes: u64) -> Result<Option<Successor>, StorageError> {
+    fn prepare_replacement(
+        &self,
+        last: &LastSegment,
+        bytes: u64,
+    ) -> Result<Option<Replacement>, StorageError> {
         let header = last.segment.header;
         let held = last.end - segment::HEADER_BYTES;
         // Segment 1 has only a header.
@@ -229,8 +234,8 @@ impl Writer {
         }
         let mut old = vec![0; last.end as usize];
         self.file.read_at(&mut old, 0).map_err(StorageError::io("cannot read", &last.segment.path))?;
-        let least = (last.end + super::KEPT_BYTES.min(held)).next_multiple_of(PAGE_BYTES) + PAGE_BYTES;
-        match with_fewer(bytes, least.min(bytes), |bytes| self.copy(last, &old, bytes)) {
+        let least = (last.end + super::RESERVED_BYTES.min(held)).next_multiple_of(PAGE_BYTES) + PAGE_BYTES;
+        match retry_smaller(bytes, least.min(bytes), |bytes| self.copy(last, &old, bytes)) {
             Err(StorageError::Full { .. }) => Ok(None),
             copied => copied,
         }
@@ -244,7 +249,7 @@ impl Writer {
     }
 
     /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new file with the same segment number.
-    fn copy(&self, last: &LastSegment, old: &[u8], bytes: u64) -> Result<Option<Successor>, StorageError> {
+    fn copy(&self, last: &LastSegment, old: &[u8], bytes: u64) -> Result<Option<Replacement>, StorageError> {
         let folder = &*self.folder;
         let before = last.segment.header;
         let allocation = Allocation::begin(folder, before.seq, bytes, None)?.fill(folder, || bytes)?;
@@ -264,7 +269,7 @@ impl Writer {
             durable_seq: last.last_batch,
             prev_checksum: segment.checksum,
             file_pages: u32::try_from(segment.header.prepared_bytes / PAGE_BYTES).unwrap_or(u32::MAX),
-            reach: u32::try_from(before.seq - oldest_needed + 1).unwrap_or(0),
+            segments_needed: u32::try_from(before.seq - oldest_needed + 1).unwrap_or(0),
             ..BatchHeader::default()
         };
         let position = BatchPosition { seed: segment.seed, offset: segment::HEADER_BYTES, header };
@@ -275,12 +280,12 @@ impl Writer {
         // Verify the copy by reading it as the next start would, before anything depends on it.
         let contents = Contents::read(folder, &segment, None)?;
         let bytes = page.len() as u64;
-        Ok((contents.end == bytes).then_some(Successor { segment, allocation, contents, bytes, checksum }))
+        Ok((contents.end == bytes).then_some(Replacement { segment, allocation, contents, bytes, checksum }))
     }
 
     /// Renames the copy over the last segment, and points the index and the writer at the copy.
-    fn succeed(&mut self, successor: Successor) -> Result<(), StorageError> {
-        let Successor { segment, allocation, mut contents, bytes, checksum } = successor;
+    fn replace_last_segment(&mut self, replacement: Replacement) -> Result<(), StorageError> {
+        let Replacement { segment, allocation, mut contents, bytes, checksum } = replacement;
         self.file = allocation.finish(&*self.folder)?;
         let SegmentHeader { seq, first_batch, oldest_needed, .. } = segment.header;
         let mut segments = lock(&self.segments);
@@ -289,22 +294,22 @@ impl Writer {
         segments.push_back(segment.clone());
         drop(segments);
         let mut logs = self.shared.logs();
-        let outlines =
-            |logs: &Logs| logs.iter().map(|(id, log)| (id, log.outline.clone())).collect::<Vec<_>>();
-        let before = cfg!(debug_assertions).then(|| outlines(&logs));
-        logs.forget(seq);
+        let summaries =
+            |logs: &Logs| logs.iter().map(|(id, log)| (id, log.summary.clone())).collect::<Vec<_>>();
+        let before = cfg!(debug_assertions).then(|| summaries(&logs));
+        logs.remove_segment(seq);
         contents.replay(&segment, &mut logs);
-        debug_assert_eq!(Some(outlines(&logs)), before, "the copy holds what the original held");
+        debug_assert_eq!(Some(summaries(&logs)), before, "the copy holds what the original held");
         drop(logs);
         self.shared.set_seed(segment.seed);
         self.capacity = segment.header.prepared_bytes;
         self.end = bytes;
         self.next_batch = first_batch + 1;
         self.prev_checksum = checksum;
-        self.oldest_claimed = oldest_needed;
+        self.oldest_recorded = oldest_needed;
         self.removable = Some(oldest_needed);
         self.segment = segment;
-        self.spare.request(seq + 1, self.wanted_of_next());
+        self.spare.request(seq + 1, self.spare_target_bytes());
         Ok(())
     }
 }
@@ -322,5 +327,5 @@ fn copy_operations(old: &[u8], seed: Seed, position: &BatchPosition, out: &mut V
         body.copy(&header, operations, seed, position.seed, out)?;
         at += operations.len();
     }
-    Some(body.seal(&mut out[start..], position))
+    Some(body.write_header(&mut out[start..], position))
 }

@@ -46,9 +46,9 @@ fn idle_groups_pin_no_segment() {
 }
 
 #[test]
-fn a_large_group_is_overdue_until_it_compacts() {
+fn large_group_is_asked_for_snapshot_until_it_compacts() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(8)).unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     host.write(2, put((1..=10).map(|index| entry(index, 1, 600))));
     host.churn(BUSY, 60);
@@ -68,9 +68,9 @@ fn a_large_group_is_overdue_until_it_compacts() {
 }
 
 #[test]
-fn groups_that_compact_together_leave_all_their_files_for_reuse() {
+fn simultaneous_compaction_recycles_all_freed_segments() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(8)).unwrap();
     let mut last = 0;
     while host.overdue.is_empty() {
         last += 1;
@@ -78,15 +78,15 @@ fn groups_that_compact_together_leave_all_their_files_for_reuse() {
     }
     let before = segments(&disk).len();
     [1, 2].into_iter().for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
-    let kept = disk.names(FOLDER).iter().filter(|name| name.ends_with(".recycled.new")).count();
+    let kept = disk.names(DIRECTORY).iter().filter(|name| name.ends_with(".recycled.new")).count();
     // The first segment is too short to be recycled.
     assert!(kept >= 7 && kept + segments(&disk).len() <= before, "{kept} of {before}");
 }
 
 #[test]
-fn a_large_group_that_never_compacts_is_copied_even_if_an_entry_is_longer_than_a_segment() {
+fn uncompacted_group_with_oversized_entry_is_copied_forward() {
     let disk = SimulatedDisk::new(3);
-    let mut host = Host::open_in(disk.folder(FOLDER), small().shared_segments_max(4)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(4)).unwrap();
     let kept: Vec<_> = (1..=12).map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 })).collect();
     kept.chunks(3).for_each(|some| host.write(2, put(some.to_vec())));
     let most = most_segments(&mut host, &disk, 600);
@@ -100,30 +100,31 @@ fn a_large_group_that_never_compacts_is_copied_even_if_an_entry_is_longer_than_a
 fn segments_begun_for(bytes: usize) -> u64 {
     let disk = SimulatedDisk::new(4);
     let mut host =
-        Host::open_in(disk.folder(FOLDER), small().segment_bytes(64 << 10).shared_segments_max(4)).unwrap();
+        Host::open_in(disk.folder(DIRECTORY), small().segment_bytes(64 << 10).shared_segments_max(4))
+            .unwrap();
     (1..=90).for_each(|index| host.write(2, put([entry(index, 1, bytes)])));
     let newest = segments(&disk).pop().unwrap();
     (1..1000).find(|seq| segment(*seq) == newest).unwrap()
 }
 
 #[test]
-fn a_log_that_is_mostly_alive_is_not_copied() {
+fn mostly_live_log_is_not_copied() {
     // 30 segments of 3 entries each, plus segment 1 and the spare.
     assert_eq!(segments_begun_for(16_000), 32);
 }
 
 /// Each entry takes less than half of a segment, but no second entry fits.
 #[test]
-fn entries_that_fill_segments_badly_are_not_copied_again_and_again() {
+fn badly_packed_entries_are_not_copied_repeatedly() {
     let begun = segments_begun_for(28_000);
     assert!(begun < 4 * 90, "{begun}");
 }
 
 /// Segments that cannot be removed must not trigger more and more copies.
 #[test]
-fn copying_ends_although_no_segment_can_be_removed() {
+fn copying_ends_when_segment_removal_fails() {
     let (disk, plan) = (SimulatedDisk::new(5), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
     let failing = plan.clone();
     plan.listen(move |operation, _| {
         if operation == Operation::Name {
@@ -138,9 +139,9 @@ fn copying_ends_although_no_segment_can_be_removed() {
 
 /// The disk has space for fewer segments than `shared_segments_max`.
 #[test]
-fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
+fn full_disk_frees_segments_pinned_by_idle_groups() {
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small().shared_segments_max(8)).unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     plan.set_room(Some(40 << 10));
     host.churn(BUSY, 300);
@@ -152,9 +153,9 @@ fn a_full_disk_is_freed_of_segments_that_idle_groups_pin() {
 }
 
 #[test]
-fn a_copy_for_which_there_is_no_room_holds_up_no_compaction() {
+fn copy_without_space_does_not_block_compaction() {
     let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
     host.write(1, put([entry(1, 1, 20_000)]));
     // Fill the disk just when the entry is read for its copy, which needs more than a segment.
     let (filling, is_full) = (plan.clone(), Arc::new(AtomicBool::new(false)));
@@ -175,10 +176,10 @@ fn a_copy_for_which_there_is_no_room_holds_up_no_compaction() {
 }
 
 #[test]
-fn on_a_full_disk_small_groups_are_copied_only_once_all_fit() {
+fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
     let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
     let config = small().shared_segments_max(64);
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));
     plan.set_room(Some(0));
     while host.start(1).unwrap().log.room() == DiskSpace::Ample {
@@ -192,7 +193,7 @@ fn on_a_full_disk_small_groups_are_copied_only_once_all_fit() {
 
 /// Each start begins a new segment, because the checkpoint of the groups fills more than half of a segment.
 #[test]
-fn starts_alone_do_not_let_the_folder_grow() {
+fn restarts_do_not_accumulate_shared_segments() {
     let disk = SimulatedDisk::new(8);
     let mut host = Host::on(&disk);
     host.write(1, put([entry(1, 1, 20)]));

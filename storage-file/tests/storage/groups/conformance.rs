@@ -15,14 +15,14 @@ use super::host::small;
 use crate::harness::*;
 
 /// A group's log with its shared storage, and a neighbour group that writes other entries at the same indices.
-struct Tenant {
+struct GroupWithNeighbour {
     group: GroupId,
     /// Logs of the group under test and of the neighbour.
     attached: Option<[GroupLog; 2]>,
     logs: SharedFileLog,
 }
 
-impl Tenant {
+impl GroupWithNeighbour {
     fn open(folder: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
         Ok(Self { group: GroupId(group), attached: None, logs: SharedFileLog::open_in(folder, config)? })
     }
@@ -32,7 +32,7 @@ impl Tenant {
     }
 }
 
-impl LogStorage for Tenant {
+impl LogStorage for GroupWithNeighbour {
     type Reader = FileReader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
@@ -66,29 +66,29 @@ impl LogStorage for Tenant {
 }
 
 /// Creates a disk, and returns a function that opens the log of `group` on it with background threads.
-fn fresh(group: u32) -> impl FnMut() -> Tenant {
+fn fresh(group: u32) -> impl FnMut() -> GroupWithNeighbour {
     let disk = SimulatedDisk::new(1);
-    move || Tenant::open(disk.folder(FOLDER), small().inline(false), group).unwrap()
+    move || GroupWithNeighbour::open(disk.folder(DIRECTORY), small().inline(false), group).unwrap()
 }
 
 #[test]
-fn the_log_of_a_group_is_a_log() {
+fn group_log_passes_log_conformance() {
     conformance::log_storage(|| fresh(7));
 }
 
 #[test]
-fn the_log_of_group_0_is_a_log() {
+fn group_0_log_passes_log_conformance() {
     conformance::log_storage(|| fresh(0));
 }
 
 #[test]
-fn the_snapshots_of_a_group_are_snapshots() {
+fn group_snapshots_pass_snapshot_conformance() {
     conformance::snapshot_storage(|| fresh(7));
     conformance::snapshot_storage(|| fresh(0));
 }
 
 #[test]
-fn the_log_of_a_group_is_a_log_when_the_power_fails() {
+fn group_log_passes_crash_conformance() {
     conformance::crashing_log_storage(|| {
         let disk = SimulatedDisk::new(1);
         move |fails_at| {
@@ -96,7 +96,7 @@ fn the_log_of_a_group_is_a_log_when_the_power_fails() {
             if let Some(operations) = fails_at {
                 power_fails_in(&disk, operations);
             }
-            Tenant::open(disk.folder(FOLDER), small(), 7)
+            GroupWithNeighbour::open(disk.folder(DIRECTORY), small(), 7)
         }
     });
 }

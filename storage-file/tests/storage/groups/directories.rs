@@ -16,11 +16,11 @@ fn versions(disk: &SimulatedDisk) -> BTreeSet<u8> {
 }
 
 fn contents(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
-    disk.names(FOLDER).iter().map(|name| disk.bytes(format!("{FOLDER}/{name}"))).collect()
+    disk.names(DIRECTORY).iter().map(|name| disk.bytes(format!("{DIRECTORY}/{name}"))).collect()
 }
 
 #[test]
-fn a_folder_with_only_group_0_stays_one_of_a_single_node() {
+fn directory_with_only_group_0_opens_as_file_log() {
     let (disk, batches) = (SimulatedDisk::new(1), batches(1, 120));
     for some in batches.chunks(40) {
         let mut host = Host::on(&disk);
@@ -35,7 +35,7 @@ fn a_folder_with_only_group_0_stays_one_of_a_single_node() {
 }
 
 #[test]
-fn a_single_node_refuses_the_folder_of_a_host_by_name_and_leaves_it_alone() {
+fn file_log_rejects_shared_directory_without_changes() {
     let disk = SimulatedDisk::new(2);
     let is_refused = || {
         let before = contents(&disk);
@@ -71,14 +71,14 @@ fn three_groups(disk: &SimulatedDisk) -> usize {
 }
 
 #[test]
-fn damage_to_one_group_is_refused_and_a_quarantine_gives_every_group_a_new_log() {
+fn quarantine_after_damage_gives_every_group_a_new_log() {
     let disk = SimulatedDisk::new(3);
     let at = three_groups(&disk);
     let mut before = Host::on(&disk.fork(1));
     disk.damage(segment(2), |bytes| bytes[at] ^= 1);
-    assert!(matches!(Host::open_in(disk.folder(FOLDER), small()), Err(StorageError::Corrupt { .. })));
+    assert!(matches!(Host::open_in(disk.folder(DIRECTORY), small()), Err(StorageError::Corrupt { .. })));
     let config = small().confirmed(RecoveryMode::Quarantine);
-    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert!(host.recovered.notes.concat().contains("was set aside"));
     assert_eq!(host.groups(), [0; 0]);
     for group in 0..3 {
@@ -88,9 +88,9 @@ fn damage_to_one_group_is_refused_and_a_quarantine_gives_every_group_a_new_log()
         assert_eq!(host.snapshot(group).unwrap().is_some(), group == 0);
         host.write(group, vote(5));
     }
-    assert_eq!(snapshot_folders(&disk).len(), 2, "nothing is deleted");
+    assert_eq!(snapshot_directories(&disk).len(), 2, "nothing is deleted");
     disk.crash();
-    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert!(host.restart(2).outline.hard_state.is_some());
     assert_eq!(
         [0, 2, 3].map(|group| host.restart(group).is_substitute),
@@ -100,13 +100,13 @@ fn damage_to_one_group_is_refused_and_a_quarantine_gives_every_group_a_new_log()
 }
 
 #[test]
-fn an_unsafe_cut_keeps_what_every_group_wrote_before_the_damage() {
+fn unsafe_truncate_keeps_all_groups_up_to_damage() {
     let disk = SimulatedDisk::new(4);
     let at = three_groups(&disk);
     let store = Host::on(&disk.fork(1)).recovered.store;
     disk.damage(segment(2), |bytes| bytes[at] ^= 1);
     let config = small().confirmed(RecoveryMode::UnsafeTruncate(store));
-    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert_eq!([0, 1, 2].map(|group| host.entries(group).unwrap().len()), [2, 2, 0]);
     assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");
 }

@@ -13,7 +13,7 @@ use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 use testkit::conformance::Model;
 
-use super::host::{Host, small, snapshot_folders};
+use super::host::{Host, small, snapshot_directories};
 use crate::harness::*;
 
 /// Group that writes only at the beginning, so its entries outlive their segment only by being copied forward.
@@ -34,9 +34,9 @@ enum Step {
 
 /// Model of the shared log: for each group, the step that created its log, and the log's content.
 #[derive(Clone)]
-struct Folded(BTreeMap<u32, (usize, Model)>);
+struct GroupsModel(BTreeMap<u32, (usize, Model)>);
 
-impl Folded {
+impl GroupsModel {
     fn of(steps: &[Step]) -> Self {
         let mut logs = Self(BTreeMap::new());
         steps.iter().enumerate().for_each(|(at, step)| logs.take(at, step));
@@ -57,13 +57,13 @@ impl Folded {
 
 /// Generates `count` random steps.
 fn history(seed: u64, count: usize) -> Vec<Step> {
-    let mut dice = Prng(seed);
+    let mut prng = Prng(seed);
     let first = put([entry(1, 1, 30), entry(2, 1, 30)]);
     let mut steps = vec![Step::Create(0), Step::Create(IDLE), Step::Write(IDLE, first)];
-    let (mut logs, mut to_write) = (Folded::of(&steps), BTreeMap::new());
+    let (mut logs, mut to_write) = (GroupsModel::of(&steps), BTreeMap::new());
     while steps.len() < count {
-        let group = BUSY[dice.below(4) as usize];
-        let step = match (logs.0.get(&group), dice.below(24)) {
+        let group = BUSY[prng.below(4) as usize];
+        let step = match (logs.0.get(&group), prng.below(24)) {
             (None, _) => Step::Create(group),
             (_, 0 | 1) if group != 0 => Step::Remove(group),
             (_, 2) => Step::Restart(group),
@@ -71,8 +71,9 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
             (Some((_, log)), 4..8) => {
                 Step::Write(group, [compact(log.last().prev().0, 1)].into_iter().collect())
             }
-            (Some((life, _)), _) => {
-                let left = to_write.entry(*life).or_insert_with(|| batches(dice.roll(), count).into_iter());
+            (Some((created_at, _)), _) => {
+                let left =
+                    to_write.entry(*created_at).or_insert_with(|| batches(prng.roll(), count).into_iter());
                 Step::Write(group, left.next().unwrap())
             }
         };
@@ -98,52 +99,54 @@ struct Run<'a> {
     stores: BTreeMap<usize, StoreId>,
     /// Step of each log's last finished snapshot, keyed by the step that created the log.
     snapshots: BTreeMap<usize, usize>,
-    dice: Prng,
+    prng: Prng,
 }
 
 impl<'a> Run<'a> {
     const fn new(steps: &'a [Step], seed: u64) -> Self {
-        Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), dice: Prng(seed) }
+        Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), prng: Prng(seed) }
     }
 
     /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until the disk fails. Panics if the log is
     /// rejected as damaged.
-    fn live(&mut self, folder: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
-        let lived = Host::open_in(folder, small()).and_then(|mut host| {
+    fn run_incarnation(&mut self, folder: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
+        let result = Host::open_in(folder, small()).and_then(|mut host| {
             let logs = self.check(&mut host)?;
             let steps = self.acked..self.steps.len().min(self.acked.saturating_add(count));
-            let went = self.go(&mut host, logs, steps);
+            let executed = self.execute(&mut host, logs, steps);
             if host.work().is_err() {
                 let refuses = |group| host.submit(group, Batch::new()).is_err();
                 assert!(BUSY.into_iter().all(refuses), "a failure ends all logs");
             }
-            went.map(|()| host)
+            executed.map(|()| host)
         });
-        assert!(!matches!(lived, Err(StorageError::Corrupt { .. })), "{:?}", lived.err());
-        lived
+        assert!(!matches!(result, Err(StorageError::Corrupt { .. })), "{:?}", result.err());
+        result
     }
 
     /// Finds the prefix of steps that matches the recovered state, and returns its model. Those steps count as acknowledged from now on.
-    fn check(&mut self, host: &mut Host) -> Result<Folded, StorageError> {
+    fn check(&mut self, host: &mut Host) -> Result<GroupsModel, StorageError> {
         let mut found = BTreeMap::new();
         for group in host.groups().into_iter().chain([0]) {
             found.insert(group, (host.start(group)?.recovered.clone(), host.entries(group)?));
         }
         // Group 0 always exists.
         self.acked = self.acked.max(1);
-        let mut logs = Folded::of(&self.steps[..self.acked]);
-        let difference = |logs: &Folded| {
+        let mut logs = GroupsModel::of(&self.steps[..self.acked]);
+        let difference = |logs: &GroupsModel| {
             if !logs.0.keys().eq(found.keys()) {
                 return Some(format!("groups {:?} instead of {:?}", found.keys(), logs.0.keys()));
             }
-            logs.0.iter().zip(found.values()).find_map(|((group, (life, model)), (recovered, entries))| {
-                let is_other = self.stores.get(life).is_some_and(|store| *store != recovered.store);
-                let differs = model.difference(&recovered.outline, entries);
-                Some(format!(
-                    "group {group}: {}",
-                    differs.or_else(|| is_other.then(|| "another id".to_owned()))?
-                ))
-            })
+            logs.0.iter().zip(found.values()).find_map(
+                |((group, (created_at, model)), (recovered, entries))| {
+                    let is_other = self.stores.get(created_at).is_some_and(|store| *store != recovered.store);
+                    let differs = model.difference(&recovered.outline, entries);
+                    Some(format!(
+                        "group {group}: {}",
+                        differs.or_else(|| is_other.then(|| "another id".to_owned()))?
+                    ))
+                },
+            )
         };
         let (acked, first_difference) = (self.acked, difference(&logs));
         while difference(&logs).is_some() {
@@ -154,11 +157,11 @@ impl<'a> Run<'a> {
             );
             self.acked += 1;
         }
-        for (group, (life, _)) in &logs.0 {
+        for (group, (created_at, _)) in &logs.0 {
             let taken = host.snapshot(*group)?.map(|state| usize::from_le_bytes(state.try_into().unwrap()));
-            assert!(taken >= self.snapshots.get(life).copied(), "group {group} has lost a snapshot");
+            assert!(taken >= self.snapshots.get(created_at).copied(), "group {group} has lost a snapshot");
             assert!(
-                taken.is_none_or(|taken| taken > *life),
+                taken.is_none_or(|taken| taken > *created_at),
                 "group {group} has the snapshot of an earlier log"
             );
         }
@@ -166,7 +169,12 @@ impl<'a> Run<'a> {
     }
 
     /// Executes `steps` on the host and on the model `logs`, and waits until they are durable.
-    fn go(&mut self, host: &mut Host, mut logs: Folded, steps: Range<usize>) -> Result<(), StorageError> {
+    fn execute(
+        &mut self,
+        host: &mut Host,
+        mut logs: GroupsModel,
+        steps: Range<usize>,
+    ) -> Result<(), StorageError> {
         let (mut waiting, mut unpolled) = (VecDeque::new(), 0);
         for at in steps {
             let step = &self.steps[at];
@@ -201,7 +209,7 @@ impl<'a> Run<'a> {
                 }
                 Step::Snapshot(group) => {
                     waiting.push_back((at, Receipt::Batch(*group, host.submit(*group, Batch::new())?)));
-                    self.settle(host, &mut waiting)?;
+                    self.wait_until_durable(host, &mut waiting)?;
                     if host.take_snapshot(*group, at as u64, &at.to_le_bytes()).is_ok() {
                         self.snapshots.insert(logs.0[group].0, at);
                     }
@@ -210,12 +218,12 @@ impl<'a> Run<'a> {
             if unpolled == 0 {
                 self.poll(host, &mut waiting)?;
                 // Sometimes let a write group span several segments.
-                let most = if self.dice.below(6) == 0 { 30 } else { 4 };
-                unpolled = 1 + self.dice.below(most);
+                let most = if self.prng.below(6) == 0 { 30 } else { 4 };
+                unpolled = 1 + self.prng.below(most);
             }
             unpolled -= 1;
         }
-        self.settle(host, &mut waiting)
+        self.wait_until_durable(host, &mut waiting)
     }
 
     /// Lets the storage write, and acknowledges the durable steps at the front of `waiting`.
@@ -239,7 +247,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn settle(
+    fn wait_until_durable(
         &mut self,
         host: &mut Host,
         waiting: &mut VecDeque<(usize, Receipt)>,
@@ -255,14 +263,14 @@ impl<'a> Run<'a> {
 
     /// Executes the remaining steps without faults, and checks that all steps survive a crash.
     fn finish(&mut self, disk: &SimulatedDisk) {
-        let host = self.live(disk.folder(FOLDER), usize::MAX).unwrap();
+        let host = self.run_incarnation(disk.folder(DIRECTORY), usize::MAX).unwrap();
         disk.crash();
         drop(host);
-        let host = self.live(disk.folder(FOLDER), 0).unwrap();
+        let host = self.run_incarnation(disk.folder(DIRECTORY), 0).unwrap();
         let exists = |name: &String| {
             host.running.iter().any(|(group, it)| *name == format!("{group}-{}", it.recovered.store))
         };
-        assert!(snapshot_folders(disk).iter().all(exists), "{:?}", snapshot_folders(disk));
+        assert!(snapshot_directories(disk).iter().all(exists), "{:?}", snapshot_directories(disk));
     }
 }
 
@@ -275,7 +283,7 @@ fn stop(host: &mut Host, group: u32, waiting: &mut VecDeque<(usize, Receipt)>) {
 const STEPS: usize = 130;
 
 #[test]
-fn a_history_has_all_that_these_tests_are_about() {
+fn generated_history_covers_all_step_kinds() {
     let (steps, disk) = (history(0, STEPS), SimulatedDisk::new(0));
     Run::new(&steps, 0).finish(&disk);
     assert!(disk.bytes(segment(4)).is_none(), "the idle group's entries were copied: {:?}", segments(&disk));
@@ -295,12 +303,12 @@ fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(
         disk.set_volume(volume);
         println!("seed {seed}, operation {operation}");
         power_fails_in(&disk, operation);
-        drop(run.live(disk.folder(FOLDER), usize::MAX));
+        drop(run.run_incarnation(disk.folder(DIRECTORY), usize::MAX));
         let is_past_the_end = disk.counts().operations < operation;
         interrupt(&disk);
         for _ in 0..2 {
-            power_fails_in(&disk, 1 + run.dice.below(50));
-            drop(run.live(disk.folder(FOLDER), usize::MAX));
+            power_fails_in(&disk, 1 + run.prng.below(50));
+            drop(run.run_incarnation(disk.folder(DIRECTORY), usize::MAX));
             disk.crash();
         }
         run.finish(&disk);
@@ -311,20 +319,20 @@ fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(
 }
 
 #[test]
-fn a_power_failure_loses_nothing_of_any_group() {
+fn power_loss_at_sampled_operations_keeps_all_groups() {
     interrupt_everywhere(0, 5, Volume::default(), SimulatedDisk::crash);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_power_failure_at_any_operation_loses_nothing_of_any_group() {
+fn power_loss_at_any_operation_keeps_all_groups() {
     (0..6).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::crash));
     (6..8).for_each(|seed| interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash));
 }
 
 #[test]
 #[ignore = "takes long"]
-fn what_a_start_finds_after_a_kill_at_any_operation_outlives_the_power() {
+fn groups_recovered_after_kill_survive_power_loss() {
     (10..13).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::kill));
 }
 
@@ -335,7 +343,7 @@ fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Fail
         let (disk, plan, mut run) = (SimulatedDisk::new(nth), FaultPlan::default(), Run::new(&steps, seed));
         println!("seed {seed}, {failure:?} of {operation:?} {nth}");
         plan.fail(operation, nth, failure);
-        let host = run.live(plan.over(disk.folder(FOLDER)), usize::MAX);
+        let host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), usize::MAX);
         ended += u64::from(host.is_err());
         if nth % 2 == 0 {
             disk.crash();
@@ -351,13 +359,13 @@ fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Fail
 }
 
 #[test]
-fn a_failed_sync_loses_nothing_of_any_group() {
+fn failed_sync_keeps_all_groups() {
     assert!(fail_everywhere(1, 5, Operation::Sync, Failure::Error(ErrorKind::Other)) > 5);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_failure_of_any_operation_loses_nothing_of_any_group() {
+fn io_error_at_any_operation_keeps_all_groups() {
     let (other, full) = (ErrorKind::Other, ErrorKind::StorageFull);
     for (seed, (operation, failure, least)) in (20..).zip([
         (Operation::Write, Failure::Error(other), 30),
@@ -382,42 +390,42 @@ fn fill_everywhere(seed: u64, stride: usize) {
     for full_at in (1..STEPS).step_by(stride) {
         let (disk, plan, mut run) = (SimulatedDisk::new(seed), FaultPlan::default(), Run::new(&steps, seed));
         println!("seed {seed}, full at step {full_at}");
-        let mut host = run.live(plan.over(disk.folder(FOLDER)), full_at).unwrap();
-        plan.set_room_for_a_while(run.dice.below(3) * 6000, 1 + run.dice.below(40));
+        let mut host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), full_at).unwrap();
+        plan.set_room_for_a_while(run.prng.below(3) * 6000, 1 + run.prng.below(40));
         if full_at % 2 == 0 {
-            power_fails_in(&disk, 1 + run.dice.below(200));
+            power_fails_in(&disk, 1 + run.prng.below(200));
         }
         let rest = full_at + 1;
-        let went = run.go(&mut host, Folded::of(&steps[..rest]), rest..STEPS);
-        assert!(went.is_ok() || full_at % 2 == 0, "a full disk is waited out: {went:?}");
+        let executed = run.execute(&mut host, GroupsModel::of(&steps[..rest]), rest..STEPS);
+        assert!(executed.is_ok() || full_at % 2 == 0, "a full disk is waited out: {executed:?}");
         disk.crash();
         run.finish(&disk);
     }
 }
 
 #[test]
-fn a_full_disk_loses_nothing_of_any_group() {
+fn full_disk_at_sampled_steps_keeps_all_groups() {
     fill_everywhere(2, 9);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn a_disk_that_fills_at_any_step_loses_nothing_of_any_group() {
+fn full_disk_at_any_step_keeps_all_groups() {
     (30..36).for_each(|seed| fill_everywhere(seed, 1));
 }
 
 #[test]
-fn many_short_lives_lose_nothing_and_leave_few_files() {
+fn frequent_restarts_lose_nothing_and_leave_few_files() {
     for (seed, volume) in [(40, Volume::default()), (41, Volume::renumbering())] {
         let (steps, disk) = (history(seed, 400), SimulatedDisk::new(seed));
         disk.set_volume(volume);
         let mut run = Run::new(&steps, seed);
-        for life in 0..150 {
-            if life % 3 == 0 {
-                power_fails_in(&disk, 1 + run.dice.below(40));
+        for created_at in 0..150 {
+            if created_at % 3 == 0 {
+                power_fails_in(&disk, 1 + run.prng.below(40));
             }
-            let host = run.live(disk.folder(FOLDER), life % 8);
-            match life % 4 {
+            let host = run.run_incarnation(disk.folder(DIRECTORY), created_at % 8);
+            match created_at % 4 {
                 0 => drop(host),
                 1 => disk.kill(),
                 _ => {}

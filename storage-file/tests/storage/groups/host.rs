@@ -52,7 +52,7 @@ impl Host {
 
     /// Opens the storage on a simulated disk.
     pub(crate) fn on(disk: &SimulatedDisk) -> Self {
-        Self::open_in(disk.folder(FOLDER), small()).unwrap()
+        Self::open_in(disk.folder(DIRECTORY), small()).unwrap()
     }
 
     /// Opens the storage in a real directory.
@@ -157,8 +157,8 @@ pub(crate) fn vote(number: u64) -> Batch {
 }
 
 /// Returns the names of the groups' snapshot directories.
-pub(crate) fn snapshot_folders(disk: &SimulatedDisk) -> Vec<String> {
-    disk.folder(FOLDER).folder("snapshots").unwrap().folders().unwrap()
+pub(crate) fn snapshot_directories(disk: &SimulatedDisk) -> Vec<String> {
+    disk.folder(DIRECTORY).folder("snapshots").unwrap().folders().unwrap()
 }
 
 /// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle, group 3 is removed, and group 2 is removed

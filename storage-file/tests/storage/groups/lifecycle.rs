@@ -9,7 +9,7 @@ use super::host::*;
 use crate::harness::*;
 
 #[test]
-fn every_log_of_a_group_has_an_id_of_its_own_also_when_nothing_of_the_earlier_ones_is_left() {
+fn recreated_log_gets_new_store_id_even_after_cleaning() {
     let disk = SimulatedDisk::new(1);
     let mut host = Host::on(&disk);
     let mut stores = vec![host.restart(0).store, host.restart(1).store];
@@ -36,7 +36,7 @@ fn every_log_of_a_group_has_an_id_of_its_own_also_when_nothing_of_the_earlier_on
 }
 
 #[test]
-fn a_log_of_which_a_crash_left_nothing_gets_the_same_id_again() {
+fn unwritten_log_gets_same_store_id_after_crash() {
     let disk = SimulatedDisk::new(2);
     let mut host = Host::on(&disk);
     let store = host.restart(7).store;
@@ -47,14 +47,14 @@ fn a_log_of_which_a_crash_left_nothing_gets_the_same_id_again() {
 }
 
 #[test]
-fn a_removal_takes_the_snapshots_along_and_spares_the_next_log() {
+fn removal_deletes_snapshots_but_not_recreated_log() {
     let folder = tempfile::tempdir().unwrap();
     let mut host = Host::at(folder.path());
     let old = host.restart(7).store;
     host.take_snapshot(7, 9, b"old").unwrap();
     host.take_snapshot(8, 9, b"neighbour").unwrap();
-    let home = folder.path().join(format!("snapshots/7-{old}"));
-    assert!(home.join("0000000000000009.snap").exists());
+    let directory = folder.path().join(format!("snapshots/7-{old}"));
+    assert!(directory.join("0000000000000009.snap").exists());
     host.running.remove(&7);
     let mut removal = host.logs.remove(GroupId(7));
     assert_eq!(host.snapshot(7).unwrap(), None);
@@ -62,7 +62,7 @@ fn a_removal_takes_the_snapshots_along_and_spares_the_next_log() {
     assert!((&mut removal).now_or_never().is_none(), "it is not durable yet");
     host.write(7, put([entry(4, 1, 20)]));
     removal.now_or_never().unwrap().unwrap();
-    assert!(!home.exists());
+    assert!(!directory.exists());
     drop(host);
     let mut host = Host::at(folder.path());
     assert_eq!(host.entries(7).unwrap(), [entry(4, 1, 20)]);
@@ -71,7 +71,7 @@ fn a_removal_takes_the_snapshots_along_and_spares_the_next_log() {
 }
 
 #[test]
-fn a_removal_that_a_crash_undoes_leaves_nothing_of_the_next_log() {
+fn removal_undone_by_crash_discards_recreated_log() {
     let disk = SimulatedDisk::new(3);
     let mut host = Host::on(&disk);
     host.write(7, vote(1));
@@ -86,7 +86,7 @@ fn a_removal_that_a_crash_undoes_leaves_nothing_of_the_next_log() {
 }
 
 #[test]
-fn a_snapshot_that_was_finished_before_its_log_was_written_stays_until_the_log_is_removed() {
+fn snapshot_of_unwritten_log_is_kept_until_removal() {
     let disk = SimulatedDisk::new(4);
     let mut host = Host::on(&disk);
     host.write(1, vote(1));
@@ -105,12 +105,12 @@ fn a_snapshot_that_was_finished_before_its_log_was_written_stays_until_the_log_i
     disk.crash();
     let mut host = Host::on(&disk);
     host.remove(7);
-    assert_eq!(snapshot_folders(&disk), [""; 0]);
+    assert_eq!(snapshot_directories(&disk), [""; 0]);
     assert_ne!(host.restart(7).store, store);
 }
 
 #[test]
-fn a_handle_of_snapshots_does_not_keep_the_folder_locked() {
+fn snapshot_handle_does_not_keep_directory_locked() {
     let disk = SimulatedDisk::new(5);
     let mut host = Host::on(&disk);
     let _snapshots = host.start(7).unwrap().log.snapshots();
@@ -119,10 +119,10 @@ fn a_handle_of_snapshots_does_not_keep_the_folder_locked() {
 }
 
 #[test]
-fn wrong_use_is_refused_and_harms_no_other_group() {
+fn api_misuse_is_rejected_without_affecting_other_groups() {
     let disk = SimulatedDisk::new(6);
     let refusal = |result: Result<(), StorageError>| result.unwrap_err().to_string();
-    let mut logs = SharedFileLog::open_in(disk.folder(FOLDER), small()).unwrap();
+    let mut logs = SharedFileLog::open_in(disk.folder(DIRECTORY), small()).unwrap();
     assert!(refusal(logs.log(GroupId(1)).map(drop)).contains("must be attached"));
     drop(logs);
     let mut host = Host::on(&disk);

@@ -16,7 +16,7 @@ use crate::harness::*;
 #[test]
 fn one_write_and_one_sync_serve_all_groups() {
     let disk = SimulatedDisk::new(1);
-    let mut host = Host::open_in(disk.folder(FOLDER), small().segment_bytes(256 << 10)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small().segment_bytes(256 << 10)).unwrap();
     let before = disk.counts();
     (0..200).for_each(|group| drop(host.submit(group, put([entry(1, group.into(), 50)]))));
     assert_eq!(host.durable(7).unwrap(), 0);
@@ -27,7 +27,7 @@ fn one_write_and_one_sync_serve_all_groups() {
 }
 
 #[test]
-fn a_batch_may_have_the_number_0() {
+fn batch_with_sequence_number_0_is_reported_durable() {
     let mut host = Host::on(&SimulatedDisk::new(1));
     host.start(1).unwrap().log.submit(WriteSeq(0), vote(1)).unwrap();
     host.work().unwrap();
@@ -35,7 +35,7 @@ fn a_batch_may_have_the_number_0() {
 }
 
 #[test]
-fn neighbours_on_disk_with_the_same_indices_are_not_mixed_up() {
+fn interleaved_groups_with_same_indices_stay_separate() {
     let disk = SimulatedDisk::new(2);
     let mut host = Host::on(&disk);
     let own = |group: u32| (1..=5).map(|index| entry(index, group.into(), 10)).collect::<Vec<_>>();
@@ -52,9 +52,9 @@ fn neighbours_on_disk_with_the_same_indices_are_not_mixed_up() {
 }
 
 #[test]
-fn a_batch_that_waits_for_room_is_not_reported_with_those_before_it() {
+fn batch_waiting_for_space_is_not_reported_durable() {
     let (disk, plan) = (SimulatedDisk::new(3), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
     plan.set_room(Some(0));
     host.submit(1, vote(1)).unwrap();
     host.submit(2, put([entry(1, 1, 100_000)])).unwrap();
@@ -71,9 +71,9 @@ fn a_batch_that_waits_for_room_is_not_reported_with_those_before_it() {
 }
 
 #[test]
-fn a_failed_sync_ends_every_log_with_its_words() {
+fn failed_sync_fails_every_group_with_original_error() {
     let (disk, plan) = (SimulatedDisk::new(4), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
     (1..=3).for_each(|group| host.write(group, vote(1)));
     plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::Other));
     host.submit(1, vote(2)).unwrap();
@@ -87,9 +87,9 @@ fn a_failed_sync_ends_every_log_with_its_words() {
 
 /// The groups and the storage run on different threads and poll only when woken, so a lost wake-up hangs the test.
 #[test]
-fn groups_in_threads_of_their_own_are_woken_and_lose_nothing() {
+fn groups_on_separate_threads_are_woken_and_lose_nothing() {
     let disk = SimulatedDisk::new(5);
-    let mut host = Host::open_in(disk.folder(FOLDER), small().inline(false)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small().inline(false)).unwrap();
     host.submit(9, put([entry(1, 9, 20)])).unwrap();
     let mut writers = Vec::new();
     for group in 0..4 {
@@ -126,7 +126,7 @@ fn ten_thousand_groups_share_a_few_files() {
     const GROUPS: u32 = 10_000;
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
     let config = FileLogConfig::default().segment_bytes(4 << 20).shared_segments_max(2).inline(true);
-    let mut host = Host::open_in(plan.over(disk.folder(FOLDER)), config).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     for group in 1..=GROUPS {
         let mut batch = put([entry(2, group.into(), 1)]);
         [hard_state(group.into()), compact(1, 1), consensus_api::Op::Watermark(consensus_api::Index(2))]
@@ -141,10 +141,10 @@ fn ten_thousand_groups_share_a_few_files() {
         host.write(0, batch);
     }
     assert!(disk.bytes(segment(3)).is_none() && segments(&disk).len() <= 6, "{:?}", segments(&disk));
-    assert!(plan.open_files() <= 6 && snapshot_folders(&disk).is_empty());
+    assert!(plan.open_files() <= 6 && snapshot_directories(&disk).is_empty());
     assert!(disk.counts().syncs < 200, "{:?}", disk.counts());
     disk.crash();
-    let mut host = Host::open_in(disk.folder(FOLDER), config).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert!(host.groups().into_iter().eq(0..=GROUPS));
     for group in 1..=GROUPS {
         assert_eq!(host.restart(group).outline.hard_state.unwrap()[..4], group.to_le_bytes());
