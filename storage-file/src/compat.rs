@@ -26,7 +26,7 @@ pub type FileLogs = SharedFileLog;
 #[deprecated(note = "use `RecoveryMode`")]
 pub type Confirmed = RecoveryMode;
 
-#[allow(non_upper_case_globals, reason = "they were variants")]
+#[allow(non_upper_case_globals, reason = "the constants replace former enum variants")]
 impl RecoveryMode {
     /// Former name of [`Strict`](Self::Strict).
     #[doc(hidden)]

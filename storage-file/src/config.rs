@@ -75,7 +75,7 @@ pub enum RecoveryMode {
 
 impl RecoveryMode {
     /// Returns whether this mode allows truncating a damaged log of `store`.
-    #[allow(deprecated, reason = "the former name does the same")]
+    #[allow(deprecated, reason = "the deprecated variant has the same effect")]
     pub(crate) fn truncates(self, store: StoreId) -> bool {
         matches!(self, Self::UnsafeTruncate(named) | Self::UnsafeCut(named) if named == store)
     }

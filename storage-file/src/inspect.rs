@@ -127,7 +127,7 @@ impl Inspection {
         let size = |seq: &u64| {
             let name = segment::file_name(*seq);
             let size = self.folder.open(&name).and_then(|file| file.size());
-            size.map_err(StorageError::io("cannot look at", self.folder.path().join(name)))
+            size.map_err(StorageError::io("cannot stat", self.folder.path().join(name)))
         };
         recovery::list(&*self.folder)?.iter().map(size).sum()
     }
@@ -250,9 +250,9 @@ impl Inspection {
 }
 
 pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
-    what: "this group has no log in this folder; `verify` lists those that have one",
+    what: "this group has no log in this directory; `verify` lists the groups that have a log",
 };
-const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this folder" };
+const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this directory" };
 
 /// Returns whether a file or directory called `name` may be part of a log.
 fn is_log_file(name: &str) -> bool {

@@ -103,10 +103,7 @@ pub(crate) fn guard<T>(
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<&str>().copied();
         let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-        let message = format!(
-            "{}; that is a bug, so report it, and start the node again",
-            message.unwrap_or("unknown")
-        );
-        Err(StorageError::io("the storage panicked while it worked in", folder)(io::Error::other(message)))
+        let message = format!("{}; report this bug and restart the node", message.unwrap_or("unknown"));
+        Err(StorageError::io("the storage panicked in", folder)(io::Error::other(message)))
     })
 }

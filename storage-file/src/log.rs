@@ -59,7 +59,7 @@ impl FileLog {
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let folder = RealFolder::open_with(path, config.owner_only)
-            .map_err(StorageError::io("cannot create the folder", path))?;
+            .map_err(StorageError::io("cannot create the directory", path))?;
         Self::open_in_with_config(Arc::new(folder), config)
     }
 

@@ -113,7 +113,7 @@ pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<En
         for entry in found.each(|body| bytes.slice_ref(body)) {
             let entry = entry.map_err(|problem| damaged(extent, offset, expected, &problem.to_string()))?;
             if entry.index > expected {
-                return Err(damaged(extent, offset, expected, "another entry is here"));
+                return Err(damaged(extent, offset, expected, "found another entry in its place"));
             }
             // Entries with a lower index were overwritten, truncated or compacted.
             if entry.index == expected {

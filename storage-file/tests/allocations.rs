@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-#[allow(dead_code, reason = "these tests need some of it")]
+#[allow(dead_code, reason = "these tests use only some of the helpers")]
 #[path = "storage/harness.rs"]
 mod harness;
 
@@ -92,7 +92,7 @@ fn index_of_10_million_small_entries_fits_32_mib() {
     println!("{kept:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
     // Fixed costs such as buffers are in all 3 measurements, so extrapolate from the growth.
     let per_part = (kept[2] - kept[0]) / 2;
-    assert!(per_part > 0, "{kept:?}: an index that weighs nothing was not measured");
+    assert!(per_part > 0, "{kept:?}: the index did not grow, so the measurement is wrong");
     let parts_of_ten_million = 10_000_000 / ENTRIES as usize;
     let all = kept[0] + (parts_of_ten_million - 1) * per_part;
     assert!(all < 32 << 20, "{all} bytes for ten million");

@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a benchmark that cannot continue panics")]
 
 mod clock;
-#[allow(dead_code, reason = "it needs a little of what the tests need")]
+#[allow(dead_code, reason = "the benchmark uses only some of the test helpers")]
 #[path = "../../tests/storage/harness.rs"]
 mod harness;
 mod raw;
@@ -73,7 +73,7 @@ fn main() {
 fn one_writer(dir: &Path, arguments: &Arguments) {
     println!(
         "| one writer, 256 bytes | raw write + fdatasync per second | log, the writer waits, per second | ratio | \
-         log, a task waits, per second | ratio | log, the next batch handed in meanwhile, per second | ratio |\n\
+         log, a task waits, per second | ratio | log, pipelined, per second | ratio |\n\
          |---|---|---|---|---|---|---|---|"
     );
     for batch in arguments.batches.iter().copied() {

@@ -99,7 +99,7 @@ mod tests {
         fs::write(dir.path().join("a"), b"as it was").unwrap();
         let folder = ReadOnlyFolder::new(dir.path().to_owned());
         let file = folder.open("a").unwrap();
-        assert!(file.write_at(b"x", 0).is_err(), "it is not open for writing");
+        assert!(file.write_at(b"x", 0).is_err(), "the file is not open for writing");
         assert!(file.set_size(1).is_err());
         assert!(folder.create("b").is_err());
         assert!(folder.rename("a", "b").is_err());

@@ -13,7 +13,7 @@ fn open_parent_without_sync_support_succeeds() {
     RealFolder::open(Path::new("/proc/self")).unwrap();
     assert!(
         !is_unsupported(&io::Error::from_raw_os_error(Errno::IO.raw_os_error())),
-        "a disk that fails is not"
+        "an I/O error does not mean unsupported"
     );
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn check(folder: &dyn Folder, store: StoreId, is_moved: bool) -> Resu
     // A missing or damaged file is no evidence of a copy: an old version may have written the log.
     let Some(at) = read(folder).map_err(StorageError::io("cannot read", &path))? else { return Ok(()) };
     let here = folder.file_number(FILE).and_then(|number| Ok((number, folder.volume()?)));
-    let (number, volume) = here.map_err(StorageError::io("cannot look at", &path))?;
+    let (number, volume) = here.map_err(StorageError::io("cannot stat", &path))?;
     let is_here = number.is_none_or(|number| is_same(at.number, number));
     let is_live = at.volume.is_none() || volume.number.is_none() || at.volume == volume.number;
     if mutated("file/older-copy-believed") {
@@ -74,7 +74,7 @@ const SNAPSHOT: &str = "it was moved there, or a snapshot of its file system was
                         never be used again, open it with `RecoveryMode::AcceptMoved`";
 const RENUMBERED: &str = "this kind of file system may give its files other numbers at any time, so it is \
                           unknown whether the log was brought back from a copy: keep it on another (SMB: mount it with \
-                          `serverino`), or open it with `FileLogConfig::files_renumbered`, and see to it yourself \
+                          `serverino`), or open it with `FileLogConfig::files_renumbered`, and make sure \
                           that no older copy is ever used";
 
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown

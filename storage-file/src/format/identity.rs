@@ -68,13 +68,13 @@ pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId
             "cluster",
             found.cluster,
             identity.cluster.to_string(),
-            "start with that cluster's name, or give this cluster a folder of its own",
+            "start with that cluster's name, or give this cluster its own directory",
         ),
         (
             "node",
             found.node.to_string(),
             identity.node.to_string(),
-            "start as that node, or give this node a folder of its own",
+            "start as that node, or give this node its own directory",
         ),
         (
             "engine",

@@ -219,7 +219,7 @@ impl Segment {
             let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
             file.read_at(chunk, at).map_err(StorageError::io("cannot read", &path))?;
             if chunk.iter().any(|byte| *byte != 0) {
-                return Err(damaged(path, "its header is gone, though something follows it"));
+                return Err(damaged(path, "its header is zeroed, though data follows it"));
             }
         }
         Ok(None)
@@ -264,7 +264,7 @@ pub(crate) fn with_store_id(mut error: StorageError, store: Option<StoreId>) -> 
 
 /// Remedy that ends every error message about a damaged log.
 pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open the folder with RecoveryMode::Quarantine; \
-                                 if no majority is left to readmit it, keep the folder: what precedes the damage can be saved";
+                                 if no majority is left to readmit it, keep the directory: the data before the damage can be saved";
 
 /// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining temporary files.
 pub(crate) const UNFINISHED: &str = ".new";

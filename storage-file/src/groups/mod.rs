@@ -102,7 +102,7 @@ impl SharedFileLog {
         self.check_closed(group)?;
         if group == GroupId::ZERO {
             return Err(StorageError::Unsupported {
-                what: "the log of group 0 is removed only with its folder",
+                what: "the log of group 0 is removed only with its directory",
             });
         }
         let removed = self.logs.remove(&group).map(|(number, _)| LogId { group, number });

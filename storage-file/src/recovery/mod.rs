@@ -88,7 +88,7 @@ pub(crate) fn recover(
         }
     }
     let Some(last) = end else {
-        return Err(missing(folder, 1, "the folder holds an identity but no segment"));
+        return Err(missing(folder, 1, "the directory holds an identity but no segment"));
     };
     let (first, needed) = (segments[0].header.seq, last.oldest_needed);
     if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {

@@ -94,10 +94,7 @@ impl<'a> Scan<'a> {
     pub(crate) fn keep_unconfirmed(&mut self) -> Result<(), StorageError> {
         let page = self.buffer.at(0, segment::HEADER_BYTES as usize)?;
         if SegmentHeader::decode(page) != Ok((self.segment.header, self.segment.checksum)) {
-            return Err(segment::damaged(
-                self.segment.path.clone(),
-                "its header changes from one reading to the next",
-            ));
+            return Err(segment::damaged(self.segment.path.clone(), "its header differs between two reads"));
         }
         self.unconfirmed = Some(page.to_vec());
         Ok(())
@@ -121,7 +118,7 @@ impl<'a> Scan<'a> {
         let (header, checksum) = decoded.ok_or_else(|| "there is no batch header here".to_owned())?;
         if !self.follows(&header) {
             return Err(
-                format!("here is batch {}, which does not follow the one before it", header.seq).into()
+                format!("found batch {}, which does not follow the previous batch", header.seq).into()
             );
         }
         let bytes = HEADER_BYTES.saturating_add(header.body_bytes as usize);

@@ -43,7 +43,7 @@ pub(super) fn folder(root: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError>
 }
 
 fn within(parent: &dyn Folder, name: &str) -> Result<Arc<dyn Folder>, StorageError> {
-    parent.folder(name).map_err(StorageError::io("cannot create the folder", parent.path().join(name)))
+    parent.folder(name).map_err(StorageError::io("cannot create the directory", parent.path().join(name)))
 }
 
 #[cfg(test)]

@@ -245,7 +245,7 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
 fn damaged(file: PathBuf, offset: u64, problem: &str) -> StorageError {
     let problem = format!(
         "{problem}; copy the newest snapshot of another member, or remove this node from the cluster and add it again with \
-         an empty folder"
+         an empty directory"
     );
     StorageError::Corrupt { file, offset, problem }
 }

@@ -321,7 +321,7 @@ impl<T: Send + Sync + 'static> Deref for DropOnIoThread<T> {
     type Target = Arc<T>;
 
     fn deref(&self) -> &Arc<T> {
-        self.value.as_ref().expect("it is there until this is dropped")
+        self.value.as_ref().expect("the value is only taken in `drop`")
     }
 }
 

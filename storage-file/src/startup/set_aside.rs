@@ -66,7 +66,7 @@ pub(crate) fn truncate_log(
         segment.set_size(stated)?;
         segment.sync()
     };
-    truncate().map_err(StorageError::io("cannot cut", file))?;
+    truncate().map_err(StorageError::io("cannot truncate", file))?;
     Ok(true)
 }
 

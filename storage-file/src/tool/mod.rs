@@ -84,7 +84,7 @@ impl Command {
             Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE_EXIT_CODE),
             Err(error) => {
                 report_error(&error);
-                ExitCode::from(if is_refusal(&error) { 1 } else { 2 })
+                ExitCode::from(if is_rejection(&error) { 1 } else { 2 })
             }
         }
     }
@@ -102,7 +102,7 @@ fn is_broken_pipe(error: &StartError) -> bool {
 }
 
 /// Returns whether `error` rejects the directory's content, as opposed to a failure to read it.
-const fn is_refusal(error: &StartError) -> bool {
+const fn is_rejection(error: &StartError) -> bool {
     use StorageError::{Corrupt, Foreign, Version};
     matches!(
         error,

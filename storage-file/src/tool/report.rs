@@ -34,11 +34,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     }
     let mut text = format!(
         "{}clean: store {store}, {} segments, {} entries up to {}, compacted up to {}",
-        if found.copied.is_some() {
-            "a copy, from which no node starts where it is; what it holds is "
-        } else {
-            ""
-        },
+        if found.copied.is_some() { "a copy, from which no node would start; its content is " } else { "" },
         found.segments,
         entries_in(summary),
         summary.last(),

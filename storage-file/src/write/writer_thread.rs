@@ -177,10 +177,10 @@ impl WriterCell {
 
 /// Returns how long the writer thread may wait for batches before idle work is due.
 fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
-    let waits_for_room = writer.is_full() || !writer.group().is_done();
+    let waits_for_space = writer.is_full() || !writer.group().is_done();
     let unmarked = writer.unmarked_for().map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
     unmarked
-        .or_else(|| waits_for_room.then_some(FULL_DISK_RETRY_INTERVAL))
+        .or_else(|| waits_for_space.then_some(FULL_DISK_RETRY_INTERVAL))
         .or_else(|| writer.startup_remaining())
 }
 

@@ -2,11 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-#[allow(dead_code, reason = "these tests need some of it")]
+#[allow(dead_code, reason = "these tests use only some of the helpers")]
 #[path = "../storage/harness.rs"]
 mod harness;
 #[cfg(feature = "tool")]
-#[allow(dead_code, reason = "these tests need some of it")]
+#[allow(dead_code, reason = "these tests use only some of the helpers")]
 #[path = "../storage/groups/host.rs"]
 mod host;
 mod killed;

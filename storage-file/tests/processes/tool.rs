@@ -181,7 +181,7 @@ fn verify_copied_directory_needs_copy_flag() {
     assert!(looked_at.status.success(), "{}", text(&looked_at.stderr));
     let message = text(&looked_at.stdout);
     assert!(
-        message.starts_with("a copy, from which no node starts where it is; what it holds is clean: "),
+        message.starts_with("a copy, from which no node would start; its content is clean: "),
         "{message}"
     );
     assert!(!verify(folder.path()).contains("copy"));

@@ -120,7 +120,10 @@ fn child_process_writes_until_killed_or_failed() {
             Ok(seq) => writeln!(out, "acked: {}", seq.0).unwrap(),
             Err(error) => {
                 writeln!(out, "failed: {error}").unwrap();
-                assert!(matches!(poll(&mut log), Poll::Ready(Err(_))), "nothing is acknowledged after it");
+                assert!(
+                    matches!(poll(&mut log), Poll::Ready(Err(_))),
+                    "nothing is acknowledged after a failure"
+                );
                 return;
             }
         }

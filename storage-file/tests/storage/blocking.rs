@@ -86,7 +86,7 @@ fn read_and_submit_do_not_wait_for_sync() {
     let reader = log.reader();
     std::thread::spawn(move || sender.send(block_on(reader.read(Index(1)..Index(4), usize::MAX))));
     let found = read.recv_timeout(Duration::from_secs(60)).expect("the reader does not wait for the sync");
-    assert_eq!(found.unwrap(), [entry(1, 1, 50)], "and sees nothing that is not yet durable");
+    assert_eq!(found.unwrap(), [entry(1, 1, 50)], "the reader sees only durable entries");
     assert!(poll(&mut log).is_pending());
     gate.open();
     while durable(&mut log).unwrap() < WriteSeq(3) {}

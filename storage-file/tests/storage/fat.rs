@@ -98,7 +98,10 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
             Ok((log, recovered)) => {
                 // No end marker confirms the last batch of a killed process.
                 let found = check(&log, &recovered, &batches, batches.len() - 1).unwrap();
-                assert!(found == batches.len() || !recovered.notes.is_empty(), "{at}: cut without a word");
+                assert!(
+                    found == batches.len() || !recovered.notes.is_empty(),
+                    "{at}: truncated without a warning"
+                );
                 cut += usize::from(found < batches.len());
             }
             Err(StorageError::Corrupt { .. }) => refused += 1,

@@ -42,7 +42,7 @@ fn batches_on_full_disk_wait_in_order_until_space() {
     assert!(durable > 20, "{durable}");
     assert_ne!(log.room(), DiskSpace::Ample);
     assert!(!submit(&mut log, durable + 2, one_entry(durable + 2)));
-    assert_eq!(read_all(&log).unwrap().len() as u64, durable, "readers see nothing of it yet");
+    assert_eq!(read_all(&log).unwrap().len() as u64, durable, "readers must not see waiting batches");
     plan.set_room(None);
     assert!(matches!(poll(&mut log), Poll::Ready(Ok(seq)) if seq == WriteSeq(durable + 2)));
     assert_eq!(log.room(), DiskSpace::Ample);
@@ -70,11 +70,11 @@ fn check_full_disk_reported_early(scale: usize) {
     let mut last = 0;
     while log.room() == DiskSpace::Ample {
         last += 1;
-        assert!(submit(&mut log, last, one_entry(last)), "nothing waits as long as there is room");
+        assert!(submit(&mut log, last, one_entry(last)), "no batch waits while space is ample");
     }
     while log.room() == DiskSpace::Scarce {
         last += 1;
-        assert!(submit(&mut log, last, one_entry(last)), "nor while there is some");
+        assert!(submit(&mut log, last, one_entry(last)), "no batch waits while space is scarce");
     }
     assert_eq!(log.room(), DiskSpace::Spent);
     for round in 0..10 {
@@ -100,7 +100,7 @@ fn large_batch_takes_space_of_partial_spare() {
     (1..=5).for_each(|index| assert!(submit(&mut log, index, put([entry(index, 1, 1 << 20)]))));
     plan.set_room(Some(0));
     let large = put((6..20).map(|index| entry(index, 1, 1 << 20)));
-    assert!(!submit(&mut log, 6, large), "it does not fit into this segment, and the next one is not ready");
+    assert!(!submit(&mut log, 6, large), "the batch does not fit, and the spare is not ready");
     assert!(poll(&mut log).is_ready());
 }
 

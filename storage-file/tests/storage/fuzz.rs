@@ -251,7 +251,7 @@ fn read(disk: &SimulatedDisk) -> Outcome {
     let (log, recovered) = match open(disk, inline_config()) {
         Ok(opened) => opened,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
-            assert!(files(disk) == before, "a log that is refused is left as it is");
+            assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;
         }
         Err(error) => panic!("{error:?}"),
@@ -263,7 +263,7 @@ fn read(disk: &SimulatedDisk) -> Outcome {
     }
     drop(log);
     let (log, again) = open(disk, inline_config()).unwrap();
-    assert_eq!(again.outline, recovered.outline, "what was accepted once is accepted again");
+    assert_eq!(again.outline, recovered.outline, "an accepted log must reopen with the same content");
     assert_eq!(read_all(&log).ok(), entries.ok());
     Outcome::Opened
 }
@@ -275,7 +275,7 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let mut host = match Host::open_in(disk.folder(DIRECTORY), small()) {
         Ok(host) => host,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
-            assert!(files(disk) == before, "a log that is refused is left as it is");
+            assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;
         }
         Err(error) => panic!("{error:?}"),
@@ -292,7 +292,7 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let found = contents(&mut host);
     drop(host);
     let mut host = Host::on(disk);
-    assert_eq!(contents(&mut host), found, "what was accepted once is accepted again");
+    assert_eq!(contents(&mut host), found, "an accepted log must reopen with the same content");
     // Skip logs with damaged entries, which log cleaning might read.
     if found.iter().all(|(.., entries, _)| entries.is_some()) {
         for (group, store, ..) in found.into_iter().filter(|(group, ..)| *group != 0) {
@@ -354,7 +354,10 @@ fn fuzz_mutated_corpus_opens_or_is_rejected() {
     }
     let runs = run - from;
     println!("{runs} runs, {opened} logs opened, {} s", begin.elapsed().as_secs());
-    assert!(opened > runs / 8 && opened < runs, "mutations of one outcome test little: {opened} of {runs}");
+    assert!(
+        opened > runs / 8 && opened < runs,
+        "the mutations should lead to both outcomes: {opened} of {runs}"
+    );
 }
 
 #[test]

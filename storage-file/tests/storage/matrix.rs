@@ -63,7 +63,7 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
         write_next(&mut log, batches, batch);
     }
     drop(log);
-    assert_eq!(segments(disk), before, "they are in one segment, with the mark of the end");
+    assert_eq!(segments(disk), before, "the batches and the end marker must fit into one segment");
 }
 
 impl Subject {
@@ -112,7 +112,7 @@ impl Subject {
                 if found == self.batches.len() {
                     tally.whole += 1;
                 } else {
-                    assert_ne!(recovered.notes, Vec::<String>::new(), "a cut is reported");
+                    assert_ne!(recovered.notes, Vec::<String>::new(), "a truncation must be reported");
                     tally.cut += 1;
                 }
             }

@@ -35,7 +35,7 @@ fn open_panicking(
 
 /// Asserts that `result` is an error with the injected panic's message.
 fn assert_reports_panic<T>(result: Result<T, StorageError>) {
-    let reported = result.err().expect("it cannot succeed").to_string();
+    let reported = result.err().expect("the operation must fail").to_string();
     assert!(reported.contains("the driver has a bug"), "{reported}");
 }
 

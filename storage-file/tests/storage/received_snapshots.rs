@@ -47,7 +47,7 @@ fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> u
     block_on(writer.finish()).unwrap();
     let reader = latest(log).unwrap().unwrap();
     assert_eq!(*reader.mark(), incoming.mark);
-    assert!(read(&*reader).unwrap() == content, "{there} bytes were there, and the whole is wrong");
+    assert!(read(&*reader).unwrap() == content, "{there} bytes were resumed, and the snapshot is wrong");
     there
 }
 
@@ -62,7 +62,7 @@ fn transfer_after_kill_resumes_at_last_block() {
             disk.kill();
             drop((writer, log));
             let (log, _) = open(&disk, config).unwrap();
-            assert!(latest(&log).unwrap().is_none(), "what is not whole is not there");
+            assert!(latest(&log).unwrap().is_none(), "a partial snapshot must not be visible");
             assert_eq!(receive_rest(&log, &incoming, &bytes), kept);
             assert_eq!(snapshot_files(&disk), 1);
         }
@@ -119,7 +119,7 @@ fn transfer_after_power_loss_yields_correct_bytes() {
             }
         }
     }
-    assert!(resumed > 0, "in no case was anything left to resume from");
+    assert!(resumed > 0, "no run resumed a transfer");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn damaged_partial_snapshot_resumes_before_damage() {
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
     let (log, _) = open(&longer, inline_config()).unwrap();
-    assert_eq!(receive_rest(&log, &incoming, &bytes), 2 * BLOCK, "what follows is cut off");
+    assert_eq!(receive_rest(&log, &incoming, &bytes), 2 * BLOCK, "trailing bytes are truncated");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn different_snapshot_replaces_partial_file() {
     for other in others {
         let (disk, log) = new_log(4, inline_config());
         append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
-        assert_eq!(snapshot_files(&disk), 1, "it stays");
+        assert_eq!(snapshot_files(&disk), 1, "the partial file is kept");
         assert_eq!(receive_rest(&log, &other, &content(5, other.len as usize)), 0);
         assert_eq!(snapshot_files(&disk), 1);
     }
@@ -172,7 +172,7 @@ fn different_snapshot_replaces_partial_file() {
     assert_eq!(snapshot_files(&disk), 2);
     drop(second);
     assert_eq!(receive_rest(&log, &incoming(9, 7, LEN), &bytes), BLOCK);
-    assert_eq!(snapshot_files(&disk), 1, "what is no news any more goes");
+    assert_eq!(snapshot_files(&disk), 1, "the obsolete partial file is removed");
 }
 
 /// A transfer in progress is not disturbed by the removal of its file.
@@ -183,7 +183,7 @@ fn partial_snapshot_is_removed_once_local_snapshot_is_as_new() {
         let (disk, log) = new_log(8, inline_config());
         append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
         crate::snapshots::write(&log, own, b"own").unwrap();
-        assert_eq!(snapshot_files(&disk), left, "an own snapshot of entry {own}");
+        assert_eq!(snapshot_files(&disk), left, "a local snapshot of entry {own}");
     }
     let (disk, log) = new_log(9, inline_config());
     let mut in_flight = receive(&log, &incoming(9, 7, LEN));

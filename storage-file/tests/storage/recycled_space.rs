@@ -58,7 +58,11 @@ fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     let content = snapshots::content(1, 20_000);
     snapshots::write(&full.log, 1, &content).unwrap();
     assert_eq!(full.kept(), kept[3..]);
-    assert_eq!(full.plan.count(Operation::FolderSync) - syncs, 3 + 1, "the last one is the snapshot's");
+    assert_eq!(
+        full.plan.count(Operation::FolderSync) - syncs,
+        3 + 1,
+        "3 syncs for the deletions, 1 for the snapshot"
+    );
     let reader = snapshots::latest(&full.log).unwrap().unwrap();
     assert_eq!(snapshots::read(&*reader).unwrap(), content);
     full.submit(put([entry(61, 1, 500)]));
@@ -72,7 +76,7 @@ fn snapshot_larger_than_recycled_space_fails_without_harm() {
     assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
     assert!(full.kept().is_empty() && snapshots::snapshot_files(&full.disk) == 0);
     snapshots::write(&full.log, 1, &snapshots::content(1, 30_000))
-        .expect("the room is there for the next one");
+        .expect("the freed space suffices for the next snapshot");
     full.submit(put([entry(61, 1, 500)]));
 }
 
@@ -175,7 +179,7 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
     let begun = Instant::now();
     let wait_for = |is_ample: bool| {
         while (log.room() == DiskSpace::Ample) != is_ample {
-            assert!(begun.elapsed() < Duration::from_secs(60), "room stays {:?}", log.room());
+            assert!(begun.elapsed() < Duration::from_secs(60), "disk space stays {:?}", log.room());
             std::thread::sleep(Duration::from_millis(5));
         }
     };

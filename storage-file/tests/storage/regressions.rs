@@ -21,7 +21,7 @@ fn segment_with_zeroed_header_page_is_rejected() {
     disk.damage(segment(2), |bytes| bytes[..4096].fill(0));
     let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(&error, StorageError::Corrupt { file, .. } if *file == segment(2)), "{error}");
-    assert!(error.to_string().contains("its header is gone"), "{error}");
+    assert!(error.to_string().contains("its header is zeroed"), "{error}");
 }
 
 /// No manifest lists the segments, so the seal of the previous segment must reveal the loss.

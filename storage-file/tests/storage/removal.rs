@@ -19,9 +19,9 @@ fn compacted_segments_are_removed_oldest_first_and_durably() {
     assert!(all.len() > 6);
     write(&mut log, 61, compaction(30));
     let left = segments(&disk);
-    assert!(left[0] > all[3], "what is no longer needed went");
+    assert!(left[0] > all[3], "compacted segments are removed");
     let without_gaps = (1..).map(segment).skip_while(|path| *path != left[0]);
-    assert!(without_gaps.take(left.len()).eq(left.iter().cloned()), "and left no gap");
+    assert!(without_gaps.take(left.len()).eq(left.iter().cloned()), "the remaining segments have no gap");
     let entries = read_all(&log).unwrap();
     assert_eq!(entries.first().map(|entry| entry.index), Some(Index(31)));
     assert_eq!(entries.len(), 30);
@@ -41,7 +41,7 @@ fn compacted_segments_are_removed_oldest_first_and_durably() {
     assert_eq!(
         recovered.outline.hard_state.as_deref(),
         Some(&5_u64.to_le_bytes()[..]),
-        "repeated at each head"
+        "each segment's checkpoint repeats the hard state"
     );
     assert_eq!(read_all(&log).unwrap().len(), 30);
 }
@@ -82,7 +82,7 @@ fn failed_segment_removal_stops_and_is_retried() {
     let at = disk.counts().operations + 5;
     disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::Other)), ..Faults::default() });
     write(&mut log, 61, compaction(30));
-    assert!(segments(&disk).starts_with(&all), "the log itself is well");
+    assert!(segments(&disk).starts_with(&all), "the failed removal leaves all segments");
     write(&mut log, 62, compaction(31));
     assert!(segments(&disk)[0] > all[3]);
 }

@@ -85,7 +85,7 @@ fn idle_log_preallocates_only_after_startup_phase() {
         assert!(began.elapsed() < Duration::from_secs(60), "the next segment is never filled");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(began.elapsed() >= Duration::from_millis(500), "it was filled during the start");
+    assert!(began.elapsed() >= Duration::from_millis(500), "the spare was filled during the startup phase");
 }
 
 /// Even a log with a single segment must renew `PLACE` at once. Otherwise a directory that was accepted as moved would be rejected again

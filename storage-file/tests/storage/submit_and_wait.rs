@@ -25,7 +25,7 @@ fn awaited_batch_and_predecessors_survive_crash() {
                     log.submit(seq, batch.clone()).unwrap();
                 }
             }
-            assert_eq!(durable(&mut log).unwrap(), seq, "a poll reports it, too");
+            assert_eq!(durable(&mut log).unwrap(), seq, "a poll also reports the awaited batch");
             disk.crash();
             drop(log);
             assert_holds(&disk, &batches, batches.len(), seed);
@@ -85,7 +85,7 @@ fn submit_and_wait_on_full_disk_blocks_until_space() {
     for seq in 1..=100 {
         log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 500)])).unwrap();
     }
-    assert!(clears.is_finished(), "two segments are full long before");
+    assert!(clears.is_finished(), "the writes must block until space is freed");
     assert_eq!(read_all(&log).unwrap().len(), 100);
 }
 

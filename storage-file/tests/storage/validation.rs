@@ -106,7 +106,10 @@ fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId
     // Without `is_substitute`, the node could bootstrap a new cluster.
     assert!(recovered.store != store && recovered.is_substitute, "{power_off_at}");
     let aside = aside(&disk);
-    assert!(whole.iter().all(|segment| aside.contains(segment)), "{power_off_at}: what was there is nowhere");
+    assert!(
+        whole.iter().all(|segment| aside.contains(segment)),
+        "{power_off_at}: an original segment was lost"
+    );
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn unsafe_truncate_resumes_after_power_loss() {
         let again = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store)));
         let (_, recovered) = again.unwrap_or_else(|error| panic!("{power_off_at}: {error}"));
         assert!((5..20).contains(&recovered.outline.last().0), "{power_off_at}");
-        assert!(aside(&disk).contains(&whole), "{power_off_at}: what was there is nowhere");
+        assert!(aside(&disk).contains(&whole), "{power_off_at}: an original segment was lost");
     }
 }
 
@@ -218,7 +221,7 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
     write_entries(&mut log, 2..=2, 50);
     drop(log);
     let (_, of_image) = open(&disk.fork(9), inline_config()).unwrap();
-    assert_eq!(of_image.outline.last().0, 2, "an image of the disk is the disk");
+    assert_eq!(of_image.outline.last().0, 2, "a disk image is accepted as the original");
     let refused = open(&older, inline_config()).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
 }

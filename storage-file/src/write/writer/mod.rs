@@ -251,7 +251,7 @@ impl Writer {
 
     /// Stages a batch that the writer generates itself, such as a checkpoint or an end marker.
     fn encode(&mut self, sections: &[Section], padding: usize, is_end: bool) {
-        assert!(self.run.is_empty(), "what is written is written in order");
+        assert!(self.run.is_empty(), "the writer's own batches must precede the staged batches");
         let before = self.buffer.len();
         let checksum = batch::encode(sections, padding, &self.position(is_end), &mut self.buffer);
         self.advance((self.buffer.len() - before) as u64, checksum);
@@ -277,7 +277,7 @@ impl Writer {
         self.prev_checksum = checksum;
         self.end += bytes;
         self.next_batch += 1;
-        assert!(self.end <= self.capacity, "what is written lies within what is durably there");
+        assert!(self.end <= self.capacity, "a write must end within the durable length of the file");
     }
 
     /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry before writing anything else. The retry

@@ -244,7 +244,7 @@ impl Writer {
     /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both files. On an SMB share, if another
     /// program has the old file open, Linux deletes that file and then cannot reuse its name.
     fn replaces_safely(&self) -> Result<bool, StorageError> {
-        let volume = self.folder.volume().map_err(StorageError::io("cannot look at", self.folder.path()))?;
+        let volume = self.folder.volume().map_err(StorageError::io("cannot stat", self.folder.path()))?;
         Ok(!volume.renumbers)
     }
 
@@ -299,7 +299,11 @@ impl Writer {
         let before = cfg!(debug_assertions).then(|| summaries(&logs));
         logs.remove_segment(seq);
         contents.replay(&segment, &mut logs);
-        debug_assert_eq!(Some(summaries(&logs)), before, "the copy holds what the original held");
+        debug_assert_eq!(
+            Some(summaries(&logs)),
+            before,
+            "the copy must have the same log summaries as the original"
+        );
         drop(logs);
         self.shared.set_seed(segment.seed);
         self.capacity = segment.header.prepared_bytes;

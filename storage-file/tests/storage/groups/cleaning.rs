@@ -35,7 +35,7 @@ fn idle_groups_pin_no_segment() {
     host.running.remove(&3);
     let most = most_segments(&mut host, &disk, 400);
     assert!(most <= 4 && disk.bytes(segment(25)).is_none(), "{most}: {:?}", segments(&disk));
-    assert_eq!(host.overdue, [], "nobody needs a snapshot for that");
+    assert_eq!(host.overdue, [], "small groups are copied without a snapshot");
     assert!((0..4).all(|group| host.entries(group).unwrap() == own(group)));
     disk.crash();
     let mut host = Host::on(&disk);
@@ -52,14 +52,14 @@ fn large_group_is_asked_for_snapshot_until_it_compacts() {
     host.write(1, put([entry(1, 1, 20)]));
     host.write(2, put((1..=10).map(|index| entry(index, 1, 600))));
     host.churn(BUSY, 60);
-    assert_eq!(host.overdue, [], "there is room for more segments");
+    assert_eq!(host.overdue, [], "the segment limit is not reached yet");
     host.churn(BUSY, 40);
     assert!(
         !host.overdue.is_empty() && host.overdue.iter().all(|group| *group == GroupId(2)),
         "{:?}",
         host.overdue
     );
-    assert!(disk.bytes(segment(2)).is_some(), "it has time for its snapshot");
+    assert!(disk.bytes(segment(2)).is_some(), "the segment stays until the group has compacted");
     host.write(2, [compact(10, 1)].into_iter().collect());
     assert!(disk.bytes(segment(2)).is_none());
     host.overdue.clear();

@@ -116,7 +116,7 @@ impl<'a> Run<'a> {
             let executed = self.execute(&mut host, logs, steps);
             if host.work().is_err() {
                 let refuses = |group| host.submit(group, Batch::new()).is_err();
-                assert!(BUSY.into_iter().all(refuses), "a failure ends all logs");
+                assert!(BUSY.into_iter().all(refuses), "a failure poisons the logs of all groups");
             }
             executed.map(|()| host)
         });
@@ -397,7 +397,7 @@ fn fill_everywhere(seed: u64, stride: usize) {
         }
         let rest = full_at + 1;
         let executed = run.execute(&mut host, GroupsModel::of(&steps[..rest]), rest..STEPS);
-        assert!(executed.is_ok() || full_at % 2 == 0, "a full disk is waited out: {executed:?}");
+        assert!(executed.is_ok() || full_at % 2 == 0, "a full disk must only delay writes: {executed:?}");
         disk.crash();
         run.finish(&disk);
     }

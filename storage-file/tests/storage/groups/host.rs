@@ -126,7 +126,7 @@ impl Host {
         self.running.remove(&group);
         let removal = self.logs.remove(GroupId(group));
         self.work().unwrap();
-        removal.now_or_never().expect("it is durable").unwrap();
+        removal.now_or_never().expect("the removal is durable").unwrap();
     }
 
     pub(crate) fn entries(&mut self, group: u32) -> Result<Vec<Entry>, StorageError> {

@@ -59,7 +59,7 @@ fn removal_deletes_snapshots_but_not_recreated_log() {
     let mut removal = host.logs.remove(GroupId(7));
     assert_eq!(host.snapshot(7).unwrap(), None);
     host.take_snapshot(7, 3, b"new").unwrap();
-    assert!((&mut removal).now_or_never().is_none(), "it is not durable yet");
+    assert!((&mut removal).now_or_never().is_none(), "the removal is not durable yet");
     host.write(7, put([entry(4, 1, 20)]));
     removal.now_or_never().unwrap().unwrap();
     assert!(!directory.exists());
@@ -130,7 +130,7 @@ fn api_misuse_is_rejected_without_affecting_other_groups() {
     host.write(1, vote(1));
     assert!(refusal(host.logs.log(GroupId(1)).map(drop)).contains("stop the group first"));
     assert!(refusal(block_on(host.logs.remove(GroupId(1)))).contains("stop the group first"));
-    assert!(refusal(block_on(host.logs.remove(GroupId::ZERO))).contains("only with its folder"));
+    assert!(refusal(block_on(host.logs.remove(GroupId::ZERO))).contains("only with its directory"));
     assert!(
         refusal(host.submit(2, put([entry(u64::MAX, 1, 1)])).map(drop)).contains("could not be read back")
     );

@@ -64,7 +64,7 @@ fn batch_waiting_for_space_is_not_reported_durable() {
     host.running.remove(&2);
     assert!(
         matches!(host.start(2), Err(StorageError::Full { .. })),
-        "its log is not known before that is written"
+        "a log cannot be reopened before its queued batches are written"
     );
     plan.set_room(None);
     assert_eq!(host.entries(2).unwrap(), [entry(1, 1, 100_000)]);
