@@ -1,4 +1,4 @@
-//! Accepts connections, and bounds those whose greeting is not finished.
+//! The accept loop of a listener, with a limit on concurrent handshakes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,21 +11,23 @@ use tokio::time::sleep;
 
 use crate::panics::log_panic;
 
-/// The pause after an accept failed, for example because too many files are open.
+/// Backoff after a failed accept, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// So many connections may always greet at the same time, however few clients are admitted.
+/// Lower bound of the limit on concurrent handshakes, however few clients the listener admits.
 const GREETINGS_MIN: usize = 64;
 
-/// Accepts connections until it is dropped, which ends all of them. `serve` sets the flag once it has admitted its client.
+/// Accepts connections and spawns `serve` for each. Dropping the future closes all connections.
+///
+/// `serve` sets its flag once the client is admitted. Beyond `handshakes_max` pending handshakes, the oldest is aborted.
 pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
     greetings_max: usize,
     serve: impl Fn(TcpStream, Arc<AtomicBool>) -> F,
 ) {
-    // Dropping the set ends every connection.
+    // Dropping the set aborts every connection task.
     let mut connections = JoinSet::new();
-    // Connections that may still be greeting, the oldest first, and whether they were admitted since.
+    // Connections that may still be in their handshake, oldest first, each with its `is_admitted` flag.
     let mut greeting: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
     let greetings_max = greetings_max.max(GREETINGS_MIN);
     loop {
@@ -33,7 +35,7 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
                     greeting.retain(|(task, admitted)| !task.is_finished() && !admitted.load(Relaxed));
-                    // So that silent strangers keep no client out.
+                    // Idle unauthenticated connections must not lock out real clients.
                     if greeting.len() >= greetings_max && let Some((oldest, _)) = greeting.pop_front() {
                         oldest.abort();
                     }
@@ -46,7 +48,7 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
                     sleep(ACCEPT_PAUSE).await;
                 }
             },
-            // The task has dropped its socket, so its client waits no longer.
+            // A task that panicked has dropped its socket, so its client does not hang.
             Some(ended) = connections.join_next() => if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
                 log_panic("a client's connection", &*panic);
             },
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_panics_is_closed_and_logged_and_others_are_accepted() {
+    async fn connection_panic_is_logged_and_accept_continues() {
         let log = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
         let _logging = tracing::subscriber::set_default(subscriber);

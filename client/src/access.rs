@@ -1,4 +1,4 @@
-//! [`ClientAccess`]: which clients a member admits, and what each may do.
+//! [`ClientAccess`]: authentication and authorization of a listener's clients.
 
 use std::fmt;
 use std::io;
@@ -11,7 +11,7 @@ use crate::listener_tls::ListenerTls;
 #[cfg(feature = "tls")]
 use crate::wire::MAGIC;
 
-/// What a client may do. Each includes those before it.
+/// The access level of a client. Each level includes the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 #[doc(alias = "role")]
@@ -20,7 +20,7 @@ pub enum Permission {
     Read,
     /// Also apply commands.
     Write,
-    /// Also change the members, hand over the leadership, and take snapshots and backups.
+    /// Also change the membership, transfer leadership, and take snapshots and backups.
     Administer,
 }
 
@@ -34,10 +34,10 @@ impl fmt::Display for Permission {
     }
 }
 
-/// Which clients a member's [`ClientListener`](crate::ClientListener) admits, and what each may do.
+/// The access policy of a [`ClientListener`](crate::ClientListener): which clients are admitted, and with which [`Permission`].
 ///
-/// By default there is no secret, and every client reads and writes; none administers. The first secret closes the listener to clients without
-/// one.
+/// By default there is no secret: every client may read and write, and no client may administer. Once a secret is added, clients without
+/// a secret are refused.
 ///
 /// ```no_run
 /// # use consensus_api::Queryable;
@@ -51,12 +51,12 @@ impl fmt::Display for Permission {
 /// # Ok(()) }
 /// ```
 ///
-/// A secret keeps out clients that do not know it. It is never sent. It does not protect against an attacker who can modify connections:
-/// nothing after the greeting is authenticated, and nothing is encrypted. Where that matters, use TLS (feature `tls`).
+/// Secrets are never sent. A secret does not protect against an attacker who can modify connections: nothing after the handshake is
+/// authenticated, and nothing is encrypted. Where that matters, use TLS (feature `tls`).
 #[derive(Clone, Default, Debug)]
 pub struct ClientAccess {
     secrets: Vec<(Permission, Secret)>,
-    /// What clients without a secret may do, if that was set.
+    /// Permission of clients without credentials, if set explicitly.
     anonymous: Option<Permission>,
     #[cfg(feature = "tls")]
     tls: Option<ListenerTls>,
@@ -66,35 +66,35 @@ pub struct ClientAccess {
 const DEMANDS_TLS: &str = "it demands TLS; give the client the certificate of its authority";
 
 impl ClientAccess {
-    /// Admits clients that know this secret. Give each permission a secret of its own. A permission can have several, so that secrets can
-    /// be replaced without an interruption.
+    /// Grants `permission` to clients that know `secret`. Use a different secret for each permission. A permission can have several
+    /// secrets, so that secrets can be rotated without downtime.
     #[must_use]
     pub fn secret(mut self, permission: Permission, secret: Secret) -> Self {
         self.secrets.push((permission, secret));
         self
     }
 
-    /// Also admits clients without a secret, and lets them do this. Useful while a running service gets its first secrets, or where only
-    /// operators reach the listener.
+    /// Grants `permission` to clients without a secret. Useful while a running service gets its first secrets, or where only operators
+    /// can reach the listener.
     #[must_use]
     pub fn anonymous(mut self, permission: Permission) -> Self {
         self.anonymous = Some(permission);
         self
     }
 
-    /// Demands TLS of every client. It also admits clients by certificates, if [`ListenerTls::admit`] says so.
+    /// Requires TLS of every client. Client certificates grant the permissions that were set with [`ListenerTls::admit`].
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, tls: ListenerTls) -> Self {
         Self { tls: Some(tls), ..self }
     }
 
-    /// Whether every client that reaches the listener can do this.
+    /// Returns whether every client that reaches the listener has `permission`.
     pub(crate) fn is_open_to(&self, permission: Permission) -> bool {
         self.of_strangers() >= Some(permission)
     }
 
-    /// What a client may do without secret and certificate.
+    /// Returns the permission of a client that has neither secret nor certificate.
     fn of_strangers(&self) -> Option<Permission> {
         #[cfg(feature = "tls")]
         let knows_none = self.secrets.is_empty() && !self.tls.as_ref().is_some_and(ListenerTls::admits);
@@ -103,8 +103,8 @@ impl ClientAccess {
         self.anonymous.or_else(|| knows_none.then_some(Permission::Write))
     }
 
-    /// Secures an accepted connection. Without TLS where it is demanded, it is returned as it is, so that the greeting can refuse it with a
-    /// reason.
+    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
+    /// protocol handshake can refuse the client with a reason.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
     pub(crate) async fn secure(&self, stream: TcpStream) -> io::Result<Socket> {
         #[cfg(feature = "tls")]
@@ -118,7 +118,7 @@ impl ClientAccess {
         Ok(Socket::Plain(stream))
     }
 
-    /// What this client may do without a secret, or why it is refused.
+    /// Returns the permission that the client has without a secret, or the reason for refusing the client.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unnecessary_wraps, reason = "TLS may be demanded"))]
     pub(crate) fn without_secret(&self, socket: &Socket) -> Result<Option<Permission>, &'static str> {
         #[cfg(feature = "tls")]
@@ -130,7 +130,7 @@ impl ClientAccess {
         Ok(self.of_strangers())
     }
 
-    /// What a client with this proof may do, and the key to answer with. The same secret may have been given for several permissions.
+    /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the key for the server's own proof.
     pub(crate) fn proven(&self, proof: &[u8], hello: &[u8], challenge: &[u8]) -> Option<(Permission, &Key)> {
         let proven = self.secrets.iter().filter_map(|(permission, secret)| {
             secret.proven(proof, hello, challenge).map(|key| (*permission, key))
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_secret_closes_the_listener() {
+    fn first_secret_disables_anonymous_access() {
         let open = ClientAccess::default();
         assert_eq!(
             (open.of_strangers(), open.is_open_to(Permission::Write)),

@@ -1,4 +1,4 @@
-//! [`Attempts`]: the progress of a request, and whether another member is tried.
+//! [`Attempts`]: the retry policy of a client request.
 
 use std::time::Duration;
 
@@ -8,28 +8,30 @@ use tokio::time::{Instant, sleep};
 use crate::config::ClientConfig;
 use crate::options::PAUSE_MAX;
 
+/// Retry state of a request: its deadline, its backoff, and the next member to try.
 pub(crate) struct Attempts {
     begun: Instant,
     deadline: Instant,
-    /// The position of the next member to try.
+    /// Position of the next member to try, modulo the number of members.
     pub(crate) at: usize,
     members: usize,
-    /// How many members in a row were unreachable, stopped or removed from the cluster.
+    /// Number of consecutive attempts whose member was unreachable, stopped or removed from the cluster.
     gone: usize,
+    /// Whether any attempt reached a running member of the cluster.
     is_any_reached: bool,
-    /// The last error of an unreachable, stopped or removed member. A removal takes precedence, because it says more.
+    /// The last error of an unreachable, stopped or removed member. A removal takes precedence, because it is more informative.
     obstacle: Option<Error>,
     pause: Duration,
-    /// Whether any attempt may have been carried out.
+    /// Whether any attempt may have been applied.
     pub(crate) uncertain: bool,
 }
 
 pub(crate) const NO_ANSWER: &str = "no member answered before the client's deadline";
-/// A century: a larger timeout would overflow the clock.
+/// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
 const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 impl Attempts {
-    /// Begins with the member at position `at`, of so many.
+    /// Starts a request at position `at` in a list of `members` members.
     pub(crate) fn new(options: &ClientConfig, at: usize, members: usize) -> Self {
         let begun = Instant::now();
         let deadline = begun + options.deadline.min(DEADLINE_MAX);
@@ -42,12 +44,13 @@ impl Attempts {
         self.begun.elapsed()
     }
 
+    /// Returns the time until the deadline.
     pub(crate) fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Records a failed attempt. If another one may help, continues with the next member, after a backoff if need be. Otherwise returns
-    /// the error that says most.
+    /// Records a failed attempt. If a retry may help, advances to the next member, after a backoff if needed. Otherwise returns the most
+    /// informative error.
     pub(crate) async fn failed(&mut self, error: Error) -> Result<(), Error> {
         self.uncertain |= error.may_have_happened();
         let is_removed = matches!(error, Error::NoLeader { removed: Some(_), .. });
@@ -65,7 +68,7 @@ impl Attempts {
         }
         self.at += 1;
         self.gone = if is_gone { self.gone + 1 } else { 0 };
-        // If some members are gone, the next may still answer at once. If all are, waiting may help.
+        // Back off only once all members were unavailable: until then the next member may respond at once.
         if is_gone && self.gone < self.members {
             return Ok(());
         }
@@ -79,7 +82,7 @@ impl Attempts {
         matches!(self.obstacle, Some(Error::NoLeader { .. }))
     }
 
-    /// The error of a request whose deadline has passed.
+    /// Returns the error for a request whose deadline has passed.
     pub(crate) fn late(&self) -> Error {
         match &self.obstacle {
             _ if self.uncertain => Error::OutcomeUnknown { reason: NO_ANSWER },
@@ -91,7 +94,7 @@ impl Attempts {
         }
     }
 
-    /// The error of an attempt without an answer, for requests that are safe to retry.
+    /// Returns the error for an attempt without a reply, for requests that are safe to retry.
     pub(crate) fn unled(&self) -> Error {
         Error::NoLeader { waited: self.begun.elapsed(), removed: None }
     }
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn members_that_are_gone_or_removed_cost_no_pause_until_all_were_asked() {
+    async fn unavailable_members_back_off_only_after_full_round() {
         for pause in [ClientConfig::default().pause, PAUSE_MAX, Duration::MAX] {
             let options = ClientConfig { pause, deadline: Duration::MAX, ..ClientConfig::default() };
             let mut attempts = Attempts::new(&options, 0, 3);
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_finds_no_member_gets_the_reason() {
+    async fn deadline_exceeded_returns_most_informative_error() {
         assert_eq!(end(&[gone()]).await, gone());
         let told = end(&[gone(), removed(), gone()]).await;
         assert!(matches!(told, Error::NoLeader { removed: Some(Index(7)), .. }), "{told:?}");

@@ -1,4 +1,4 @@
-//! [`RequestBudget`] and [`AnswerBudget`]: the memory that all connections of a client listener may use together.
+//! [`RequestBudget`] and [`ResponseBudget`]: memory limits shared by all connections of a client listener.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,18 +7,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::wire::OVERHEAD_BYTES;
 
-/// The largest size that counts as small. A connection receives this much of a request before it needs a share of the budget.
+/// Maximum size in bytes of a small request or response. A connection reads this many bytes of a request before it reserves budget.
 pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The budget of requests. One half is for small ones. These are received completely before they take a share, so they never hold budget
-/// while a slow client is still sending.
+/// Memory budget for requests in flight. Half is reserved for small requests. A small request is read completely before it reserves
+/// budget, so a slow sender cannot hold that half.
 pub(crate) struct RequestBudget {
     half_bytes: u32,
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
 }
 
-/// Returned to the budget when dropped.
+/// A reservation in a [`RequestBudget`], released on drop.
 pub(crate) type RequestShare = OwnedSemaphorePermit;
 
 impl RequestBudget {
@@ -28,7 +28,7 @@ impl RequestBudget {
         Self { half_bytes, small: half(), large: half() }
     }
 
-    /// Waits until there is room for a request of this size. A request larger than its half gets the whole half.
+    /// Reserves `bytes`, waiting for capacity. A request larger than its half of the budget reserves the whole half.
     pub(crate) async fn share(&self, bytes: usize) -> Option<RequestShare> {
         let half = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large };
         let bytes = u32::try_from(bytes + OVERHEAD_BYTES).unwrap_or(u32::MAX).min(self.half_bytes);
@@ -36,8 +36,8 @@ impl RequestBudget {
     }
 }
 
-/// The budget of answers that clients have not read yet. They are in memory already, so none waits for room: an answer gets a share or is
-/// dropped. One half is for small answers, so that clients that read theirs are not affected by large ones that stay unread.
+/// Memory budget for responses that clients have not read yet. A response is already in memory, so it never waits: it gets a reservation
+/// or is dropped. Half is reserved for small responses, so that large unread responses do not affect other clients.
 #[derive(Clone)]
 pub(crate) struct AnswerBudget {
     pub(crate) bytes_max: usize,
@@ -45,7 +45,7 @@ pub(crate) struct AnswerBudget {
     large: Arc<AtomicUsize>,
 }
 
-/// Returned to the budget when dropped.
+/// A reservation in a [`ResponseBudget`], released on drop.
 pub(crate) struct AnswerShare {
     bytes: usize,
     waiting_bytes: Arc<AtomicUsize>,
@@ -56,8 +56,8 @@ impl AnswerBudget {
         Self { bytes_max, small: Arc::default(), large: Arc::default() }
     }
 
-    /// A share for an answer of this size, unless its half is used up. The last answer may exceed the limit: otherwise the largest ones
-    /// would never find room beside a stream of others.
+    /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may exceed the limit, because a steady stream of
+    /// responses would otherwise starve the largest responses.
     pub(crate) fn share(&self, bytes: usize) -> Option<AnswerShare> {
         let waiting_bytes = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }.clone();
         let with_it = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);

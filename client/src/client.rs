@@ -25,24 +25,34 @@ use crate::session::{SequenceGuard, Session};
 
 /// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be used concurrently.
 ///
-/// The client numbers each command and sends it to one member after the other, beginning with the last known leader, until one answers.
-/// The replicas apply each number once. So a command with an answer was applied exactly once, through any number of lost answers,
-/// restarts and changes of leadership. A command that ends with an error was applied at most once, and [`Error::may_have_happened`] says
-/// whether it may have been. Dropping the future abandons the command, which is then applied at most once. Concurrent commands may be
-/// applied in any order.
+/// The client gives each command a sequence number and tries the members in order, starting with the last known leader. The replicas apply
+/// each sequence number once. A command that returns a response was therefore applied exactly once, despite lost responses, restarts and
+/// leader changes. A command that returns an error was applied at most once; see [`Error::may_have_happened`]. Dropping the future abandons
+/// the command, which is then applied at most once. Concurrent commands may be applied in any order.
 ///
-/// Reads are spread over the members.
+/// Reads are distributed over the members round-robin.
+///
+/// ```no_run
+/// # use consensus_api::Queryable;
+/// use quorate_client::{Client, ClientConfig, Remote};
+///
+/// # fn connect<S: Queryable>() -> Client<S> {
+/// let members = Remote::members("counters", [(1_u64, "10.0.0.1:6400"), (2, "10.0.0.2:6400")]);
+/// Client::with_config(members, ClientConfig::default())
+/// # }
+/// ```
 pub struct Client<S> {
     shared: Arc<Shared>,
     machine: PhantomData<fn(S)>,
 }
 
+/// State shared by the clones of a [`Client`].
 struct Shared {
     members: Members,
     options: ClientConfig,
-    /// The error for an option outside of its range.
+    /// The validation error of `config`, if any. Every request fails with this error.
     misfit: Option<String>,
-    /// The number of reads so far, which selects the next member.
+    /// Number of reads so far, which selects the member for the next read.
     turn: AtomicUsize,
     /// The highest index at which a command of this client was applied.
     written: AtomicU64,
@@ -55,7 +65,6 @@ const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response do
 const SESSION_GONE: &str = "the session ended while the command was under way";
 
 impl<S: Queryable> Client<S> {
-    /// A client of nodes in this process.
     pub fn in_process<D: 'static>(
         nodes: impl IntoIterator<Item = Node<S, D>>,
         options: ClientOptions,
@@ -63,8 +72,6 @@ impl<S: Queryable> Client<S> {
         Self::new(InProcess::members(nodes), options)
     }
 
-    /// A client of members in other processes: the cluster's name, and each member with the address (`host:port`) of its
-    /// [`ClientListener`](crate::ClientListener). It connects with the first request.
     pub fn remote<A: Into<String>>(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, A)>,
@@ -73,7 +80,7 @@ impl<S: Queryable> Client<S> {
         Self::new(Remote::members(cluster, members), options)
     }
 
-    /// A client of one of the groups that these hosts serve. For a secret or TLS see [`Remote::members_of_group`].
+    /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or TLS see [`Remote::members_of_group`].
     pub fn of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
@@ -86,7 +93,6 @@ impl<S: Queryable> Client<S> {
         )
     }
 
-    /// A client with an [`Endpoint`] of your own for each member.
     pub fn new(
         members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
         options: ClientOptions,
@@ -94,8 +100,10 @@ impl<S: Queryable> Client<S> {
         Self::with_config(members, options.into())
     }
 
-    /// Like [`new`](Self::new), with [`ClientConfig`], which has all options and their ranges. If an option is outside of its range,
-    /// every request is refused with an error that names it.
+    /// Creates a client with an [`Endpoint`] for each member: from [`Remote::members`] for TCP, from
+    /// [`InProcess::members`](crate::InProcess::members) for nodes in this process, or your own. Connections are opened on first use.
+    ///
+    /// If an option is out of range, every request fails with an error that names the option.
     pub fn with_config(
         members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
         options: ClientConfig,
@@ -111,11 +119,11 @@ impl<S: Queryable> Client<S> {
         Self { shared: Arc::new(shared), machine: PhantomData }
     }
 
-    /// Replaces the members that this client and its clones know.
+    /// Replaces the member list of this client and its clones.
     ///
-    /// The session continues: a command under way keeps its number and is applied once, whichever member gets it next. Members do not
-    /// know each other's client addresses, so the operator must update the clients: after the new members were added, and before the old
-    /// ones stop.
+    /// The session continues: a command in flight keeps its sequence number and is applied once, whichever member receives it next. Members
+    /// do not know each other's client addresses, so the operator must update the clients after adding the new members and before stopping
+    /// the old members.
     ///
     /// ```no_run
     /// # use consensus_api::Queryable;
@@ -131,15 +139,15 @@ impl<S: Queryable> Client<S> {
     /// Applies a command exactly once.
     ///
     /// # Errors
-    /// [`Error`] says whether the command may have been applied. [`Error::OutcomeUnknown`] means that no member could tell before
-    /// [`ClientOptions::deadline`]; [`Error::Stopped`] says why no member was reached ([`Error::is_unreachable`]).
+    /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means that no member reported the outcome within
+    /// the [request timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached ([`Error::is_unreachable`]).
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, answer) = self.shared.execute(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
         S::Response::decode(answer).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
     }
 
-    /// Runs a linearizable query: the answer reflects all writes that were answered before.
+    /// Runs a linearizable query: the result reflects all writes that were acknowledged before the call.
     ///
     /// # Errors
     /// [`Error`]; a query changes nothing, so it is safe to retry.
@@ -147,7 +155,7 @@ impl<S: Queryable> Client<S> {
         self.query_at(ReadLevel::Linearizable, query).await
     }
 
-    /// Like [`query`](Self::query), at another read level.
+    /// Runs a query at the given read level.
     ///
     /// # Errors
     /// As [`query`](Self::query).
@@ -157,19 +165,19 @@ impl<S: Queryable> Client<S> {
         S::Answer::decode(answer).map_err(|error| undecodable(&error, reason))
     }
 
-    /// The read level at which a query on any member sees all writes of this client.
+    /// Returns the read level for read-your-writes: a query at this level sees all writes of this client, on any member.
     pub fn own_writes(&self) -> ReadLevel {
         ReadLevel::AtLeast(Index(self.shared.written.load(Ordering::Relaxed)))
     }
 
-    /// Why the cluster has no leader, and the remedy, as reported last by its members. Complements [`Error::NoLeader`], which has no
-    /// field for it.
+    /// Returns why the cluster has no leader, and the remedy, as last reported by a member. Complements [`Error::NoLeader`], which has no
+    /// field for the reason.
     pub fn why_no_leader(&self) -> Option<String> {
         self.shared.members.why_no_leader()
     }
 
-    /// Closes the session, if there is one. The replicas then forget its answers at once, not only after a timeout. No command may be
-    /// under way.
+    /// Closes the session, if there is a session. The replicas then drop its cached responses at once instead of after the session timeout.
+    /// No command may be in flight.
     ///
     /// # Errors
     /// [`Error`] when no member accepted the request; the session then expires.
@@ -198,7 +206,7 @@ impl Shared {
                     self.forget(&session, &attempts).await?;
                 }
                 Err(Error::SessionExpired { .. }) => {
-                    // If there is no time left to forget it, the next command gets the same error.
+                    // If the deadline passes first, the next command finds the expired session and discards it.
                     let _ = self.forget(&session, &attempts).await;
                     return Err(Error::OutcomeUnknown { reason: SESSION_GONE });
                 }
@@ -209,7 +217,7 @@ impl Shared {
         }
     }
 
-    /// Retries a command with its number until it is answered.
+    /// Retries a command under the same sequence number until a member replies or the request fails.
     async fn carry_out(
         &self,
         session: &Session,
@@ -232,17 +240,17 @@ impl Shared {
         }
     }
 
-    /// The session, which is opened if there is none.
+    /// Returns the current session, opening a session if needed.
     async fn session(&self, attempts: &mut Attempts) -> Result<Arc<Session>, Error> {
         let mut current = self.current_session(attempts).await?;
         if let Some(session) = &*current {
             return Ok(session.clone());
         }
-        // A session that expires on its command's way is opened again: each must outlast the attempts before it, or none may ever do.
+        // A session may expire before its first command arrives. Each new session must outlast all earlier attempts, or that could repeat forever.
         let idle_max = self.options.session_idle_max.max(attempts.elapsed());
         let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
-            // Opening a second session is harmless, because an unused one expires.
+            // Retrying is harmless, because an unused session expires.
             if let (_, SessionAnswer::Opened(id)) =
                 self.session_request(SessionOp::Open { idle_max_ms }, attempts).await?
             {
@@ -252,7 +260,7 @@ impl Shared {
         Ok(current.insert(Arc::new(Session::new(id))).clone())
     }
 
-    /// Makes further commands use another session.
+    /// Discards `session` if it is still current, so that the next command opens a new session.
     async fn forget(&self, session: &Arc<Session>, attempts: &Attempts) -> Result<(), Error> {
         let mut current = self.current_session(attempts).await?;
         if current.as_ref().is_some_and(|current| Arc::ptr_eq(current, session)) {
@@ -261,7 +269,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Locks the session, which another command may be opening. That may take until the other command's deadline.
+    /// Locks the session slot. Another command may hold the lock until its own deadline while it opens a session.
     async fn current_session(
         &self,
         attempts: &Attempts,
@@ -302,6 +310,7 @@ impl Shared {
         }
     }
 
+    /// Sends `request` to the current member of `attempts`, once.
     async fn attempt(&self, request: Request, attempts: &mut Attempts) -> Result<Reply, Error> {
         if let Some(reason) = self.misfit.clone() {
             return Err(Error::Refused { reason });

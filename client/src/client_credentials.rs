@@ -1,4 +1,4 @@
-//! [`ClientCredentials`]: how a client proves what it may do, and finds out whom it talks to.
+//! [`ClientCredentials`]: the secret and the TLS settings of a client.
 
 use consensus_api::Address;
 use credentials::{Secret, Socket};
@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use crate::client_tls::ClientTls;
 
-/// How a client proves what it may do, and finds out whom it talks to: with a secret, with TLS, or with both. By default with neither.
+/// The credentials with which a client authenticates itself and the members: a secret, TLS, or both. The default has neither.
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, Remote, Secret};
@@ -20,14 +20,14 @@ use crate::client_tls::ClientTls;
 #[derive(Clone, Default, Debug)]
 pub struct ClientCredentials {
     pub(crate) secret: Option<Secret>,
-    /// See [`of_operator`](Self::of_operator).
+    /// See [`for_admin`](Self::for_admin).
     pub(crate) is_operator: bool,
     #[cfg(feature = "tls")]
     tls: Option<ClientTls>,
 }
 
 impl ClientCredentials {
-    /// Proves this secret, and lets the member prove it, too.
+    /// Sets the shared secret. Client and member both prove that they know the secret.
     #[must_use]
     pub fn secret(self, secret: Secret) -> Self {
         Self { secret: Some(secret), ..self }
@@ -40,12 +40,12 @@ impl ClientCredentials {
         Self { tls: Some(tls), ..self }
     }
 
-    /// Greets so that the client may leave out the cluster's name. Members of version 0.1.0 do not understand that.
+    /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not support that handshake.
     pub(crate) fn of_operator(self) -> Self {
         Self { is_operator: true, ..self }
     }
 
-    /// Secures a connection to the member at this address, or says why not.
+    /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a message for the user.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
     pub(crate) async fn secure(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
         #[cfg(feature = "tls")]

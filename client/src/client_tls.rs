@@ -1,4 +1,4 @@
-//! [`ClientTls`]: a client's side of TLS.
+//! [`ClientTls`]: client-side TLS settings.
 
 #[cfg(test)]
 mod tests;
@@ -18,10 +18,9 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Err
 
 use crate::reloadable::{Reloadable, Sources};
 
-/// The protocol name (ALPN) of the clients' port, so that no other service's port is taken for it.
 pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
 
-/// A client's side of TLS. The member's certificate must be signed by the given authority and name the host that is dialled, as with HTTPS.
+/// Client-side TLS settings. The member's certificate must be signed by the given CA and name the dialled host, as with HTTPS.
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, ClientTls, Remote, Secret};
@@ -34,12 +33,12 @@ pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
 /// # Ok(()) }
 /// ```
 ///
-/// To renew certificates, keep a clone and call its [`reload`](Self::reload): it reads the files of all clones again, whatever was added to
-/// them since.
+/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the files of all clones, including files that
+/// were added after cloning.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
     files: Reloadable<Files>,
-    /// The name to find in the member's certificate, instead of the host dialled.
+    /// The name that the member's certificate must contain, instead of the dialled host.
     name: Option<ServerName<'static>>,
 }
 
@@ -51,18 +50,18 @@ struct Files {
 }
 
 impl ClientTls {
-    /// From a file in PEM or DER form: the authority, or several, that signs the members' certificates.
+    /// Loads the CA certificates that sign the members' certificates from a PEM or DER file.
     ///
     /// # Errors
-    /// If it cannot be read or has the wrong content.
+    /// If the file cannot be read or has the wrong content.
     pub fn from_file(authority: impl AsRef<Path>) -> Result<Self, TransportError> {
         Self::trusting(authority.as_ref().into())
     }
 
-    /// Like [`from_file`](Self::from_file), from memory.
+    /// Loads the CA certificates like [`from_file`](Self::from_file), from memory.
     ///
     /// # Errors
-    /// If it has the wrong content.
+    /// If `authority` holds no valid certificate.
     pub fn from_pem(authority: &[u8]) -> Result<Self, TransportError> {
         Self::trusting(authority.into())
     }
@@ -71,10 +70,10 @@ impl ClientTls {
         Ok(Self { files: Reloadable::new(Files { authority, own: None })?, name: None })
     }
 
-    /// Also presents this certificate, which the member may [give a permission](crate::ListenerTls::admit).
+    /// Adds a client certificate, to which the member may [grant a permission](crate::ListenerTls::admit).
     ///
     /// # Errors
-    /// If a file cannot be read, or the two do not belong together.
+    /// If a file cannot be read, or the key does not match the certificate.
     pub fn certificate(
         self,
         certificate: impl AsRef<Path>,
@@ -83,10 +82,10 @@ impl ClientTls {
         self.presenting(certificate.as_ref().into(), key.as_ref().into())
     }
 
-    /// Like [`certificate`](Self::certificate), from memory.
+    /// Adds a client certificate like [`certificate`](Self::certificate), from memory.
     ///
     /// # Errors
-    /// If the two do not belong together.
+    /// If the key does not match the certificate.
     pub fn certificate_pem(self, certificate: &[u8], key: &[u8]) -> Result<Self, TransportError> {
         self.presenting(certificate.into(), key.into())
     }
@@ -98,7 +97,7 @@ impl ClientTls {
     /// Expects this host name or IP address in the certificates, whichever address is dialled.
     ///
     /// # Errors
-    /// If it is neither.
+    /// If `name` is neither a host name nor an IP address.
     pub fn server_name(self, name: &str) -> Result<Self, TransportError> {
         let parsed = ServerName::try_from(name.to_owned());
         let name = parsed.map_err(|_| {
@@ -107,7 +106,7 @@ impl ClientTls {
         Ok(Self { name: Some(name), ..self })
     }
 
-    /// Reads the files again. New connections use their content; existing ones are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
     /// If a file is invalid; nothing changes then.
@@ -115,8 +114,8 @@ impl ClientTls {
         self.files.reload(|_| ())
     }
 
-    /// Encrypts a connection that you have made to a listener of your own, whose other side calls
-    /// [`ListenerTls::accept`](crate::ListenerTls::accept). `address` is what you dialled.
+    /// Runs the TLS handshake on a connection to a custom listener that calls [`ListenerTls::accept`](crate::ListenerTls::accept). `address`
+    /// is the dialled address.
     ///
     /// # Errors
     /// If one side does not accept the other's certificate, or the listener does not use TLS.
@@ -128,7 +127,7 @@ impl ClientTls {
         self.call(stream, address).await.map_err(TransportError)
     }
 
-    /// Encrypts a connection to the member at this address, or says why not.
+    /// Runs the TLS handshake with the member at `address`. The error is a message for the user.
     pub(crate) async fn call(&self, stream: TcpStream, address: &Address) -> Result<Socket, String> {
         let name = match (&self.name, address.ip()) {
             (Some(name), _) => name.clone(),
@@ -162,8 +161,8 @@ impl Sources for Files {
     }
 }
 
-/// Why one side does not accept the other's certificate, if that is behind the error. The member's refusal of the client's certificate may
-/// show only when the client first reads.
+/// Returns a message for the user if `error` is a rejected certificate or a TLS alert. The member's rejection of the client's certificate
+/// may surface only at the client's first read.
 pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(problem @ CertificateError::NotValidForNameContext { .. }) => {

@@ -1,5 +1,4 @@
-//! [`ClientConfig`] and [`ClientListenerConfig`]: the options of a client and of a member's client listener, with their defaults and
-//! ranges.
+//! [`ClientConfig`]: the timeouts and the backoff of a client.
 
 use std::io;
 use std::time::Duration;
@@ -12,63 +11,65 @@ use crate::access::ClientAccess;
 use crate::listener::ClientListener;
 use crate::options::{ClientOptions, ClientPortOptions};
 
-/// The shortest duration allowed.
 const SHORTEST: Duration = Duration::from_millis(1);
 
 options! {
-    /// Options of a member's client listener.
+    /// Limits and timeouts of a [`ClientListener`].
     ///
     /// ```no_run
     /// # use consensus_api::Queryable;
     /// # use quorate_client::ClientListenerConfig;
     /// # async fn open<S: Queryable>(node: node::Node<S, ()>) -> std::io::Result<()> {
-    /// let port = ClientListenerConfig::default().connections_max(10_000).open("0.0.0.0:6400", node).await?;
+    /// let listener = ClientListenerConfig::default().connections_max(10_000).open("0.0.0.0:6400", node).await?;
     /// # Ok(()) }
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClientListenerConfig {
-        /// The most connections. Further ones are refused with a reason.
+        /// Maximum number of connections. Further connections are refused with a reason.
         connections_max: usize = [1024] in [1 ..],
-        /// The most concurrent requests of one connection; more wait in the socket. One is always allowed.
+        /// Maximum number of concurrent requests per connection; further requests wait in the socket. 1 request is always allowed.
         requests_max: usize = [128] in [0 ..],
-        /// The memory of all requests under way; more wait in their sockets. Half of it is for requests over 64 KiB. A request takes its
-        /// share once it is received completely, or 64 KiB of it are. One of each kind is always allowed.
+        /// Memory budget in bytes for all requests in flight; further requests wait in their sockets. Half is for requests over 64 KiB. A
+        /// request reserves budget once it, or its first 64 KiB, has been received. 1 small and 1 large request are always allowed.
         bytes_max: usize = [64 MiB] in [0 ..],
-        /// The memory of all answers that clients have not read yet. Half of it is for answers over 64 KiB. An answer whose half is used
-        /// up is dropped, and its client retries.
+        /// Memory budget in bytes for all responses that clients have not read yet. Half is for responses over 64 KiB. A response whose
+        /// half is exhausted is dropped, and its client retries.
         answers_bytes_max: usize = [64 MiB] in [0 ..],
-        /// The idle timeout: a connection without requests for this long is closed.
+        /// Idle timeout: a connection without requests for this duration is closed. Set by [`idle_timeout`](Self::idle_timeout).
         #[doc(alias("idle timeout", "keepalive"))]
         idle_max: Duration = [10 min] in [1 ms ..],
-        /// The timeout of each of these steps: the greeting, the first 64 KiB of a request once it has begun, the rest of it, and writing
-        /// one answer.
+        /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request that has begun, reading the remainder,
+        /// and writing a response. Set by [`io_timeout`](Self::io_timeout).
         #[doc(alias = "timeout")]
         frame_max: Duration = [10 s] in [1 ms ..],
     }
 }
 
 options! {
-    /// Options of a client.
+    /// Timeouts and backoff of a [`Client`](crate::Client).
     ///
     /// ```
     /// # use std::time::Duration;
     /// use quorate_client::ClientConfig;
-    /// let config = ClientConfig::default().deadline(Duration::from_secs(5));
+    /// let config = ClientConfig::default().request_timeout(Duration::from_secs(5));
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClientConfig {
-        /// The timeout of a request, retries on all members included. After it, a command whose outcome is unknown ends as
-        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
+        /// Timeout of a request, including retries on all members. A command whose outcome is still unknown then fails with
+        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Set by [`request_timeout`](Self::request_timeout).
         #[doc(alias = "timeout")]
         deadline: Duration = [30 s] in [1 ms ..],
-        /// The timeout of one attempt: a little more than a node's own `request_deadline`.
+        /// Timeout of a single attempt. Should be a little longer than the nodes' own `request_timeout`. Set by
+        /// [`attempt_timeout`](Self::attempt_timeout).
         #[doc(alias = "timeout")]
         attempt_max: Duration = [7 s] in [1 ms ..],
-        /// The first backoff after a failed attempt; it doubles up to a second. There is none after an unreachable or removed member,
-        /// unless all members are.
+        /// Initial backoff after a failed attempt; doubles up to 1 s. There is no backoff after an unreachable or removed member, unless
+        /// all members are unavailable. Set by [`backoff`](Self::backoff).
         #[doc(alias = "backoff")]
         pause: Duration = [20 ms] in [1 ms ..],
-        /// The replicas forget the session after this idle time; the client then opens another.
+        /// Idle time after which the replicas expire the session; the client then opens a new session. The replicas allow at most 7 days.
+        /// If a session expires before its first command arrives, the client requests a longer timeout. Set by
+        /// [`session_timeout`](Self::session_timeout).
         #[doc(alias = "session timeout")]
         session_idle_max: Duration = [1 h] in [1 ms ..],
     }
@@ -84,11 +85,10 @@ impl From<ClientOptions> for ClientConfig {
 }
 
 impl ClientListenerConfig {
-    /// Opens a client listener on a node. Port 0 lets the system choose one.
+    /// Opens a client listener on a node. With port 0 the OS chooses a port.
     ///
     /// # Errors
-    /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its
-    /// range.
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range.
     pub async fn open<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -97,7 +97,7 @@ impl ClientListenerConfig {
         self.open_with_access(address, node, ClientAccess::default()).await
     }
 
-    /// Like [`open`](Self::open), for clients that prove a secret.
+    /// Opens a client listener like [`open`](Self::open), with an access policy.
     ///
     /// # Errors
     /// As for [`open`](Self::open).
@@ -111,7 +111,7 @@ impl ClientListenerConfig {
         ClientListener::of_node(self, address, node, access).await
     }
 
-    /// Opens one client listener for the groups of a host. It serves those that are [added](ClientListener::add_group) to it.
+    /// Opens a client listener for a host. The listener serves the groups that are [added](ClientListener::add_group) to it.
     ///
     /// # Errors
     /// As for [`open`](Self::open).

@@ -1,4 +1,4 @@
-//! [`Connection`]: one socket with many concurrent requests.
+//! [`Connection`]: multiplexes concurrent requests over a single socket.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use crate::wire::{self, ANSWER_BYTES_MAX, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
 
-/// The most requests queued for writing; further callers wait.
+/// Maximum number of requests queued for writing; further callers wait.
 const QUEUE_MAX: usize = 256;
 
 const CONNECTION_LOST: &str = "the connection to the member that was asked broke";
@@ -25,7 +25,7 @@ pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A reply, and why there is no leader, if the member said so.
+/// A reply, and the member's explanation of a missing leader, if any.
 pub(crate) type ReplyAndReason = (Answered, Option<String>);
 
 /// The requests of a connection that wait for a reply.
@@ -33,15 +33,18 @@ pub(crate) type ReplyAndReason = (Answered, Option<String>);
 struct Waiting {
     /// `None` once the connection has ended.
     replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyAndReason>>>>,
+    /// When the last reply arrived.
     heard: Mutex<Instant>,
 }
 
-/// A connection is closed if a request waited this long in vain, and no other reply came either.
+/// A connection counts as dead if a request is abandoned after at least this duration, and no reply to any request arrived meanwhile.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// A connection to a member, with a reader task and a writer task. Replies are matched to requests by request number.
 #[derive(Debug)]
 pub(crate) struct Connection {
     address: String,
+    /// The last request number that was allocated.
     newest: AtomicU64,
     frames: mpsc::Sender<Bytes>,
     waiting: Arc<Waiting>,
@@ -63,6 +66,7 @@ impl Connection {
         self.frames.is_closed() || lock(&self.waiting.replies).is_none()
     }
 
+    /// Sends a call and waits for its reply.
     pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyAndReason, Error> {
         let lost = Error::OutcomeUnknown { reason: CONNECTION_LOST };
         let number = self.newest.fetch_add(1, Ordering::Relaxed) + 1;
@@ -81,7 +85,7 @@ impl Drop for Connection {
     }
 }
 
-/// The registration of a waiting request, which ends when this is dropped.
+/// The entry of a request in [`InFlight`], removed on drop.
 struct Waits<'a> {
     waiting: &'a Waiting,
     number: u64,
@@ -114,7 +118,7 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
     }
 }
 
-/// Delivers replies until the connection ends; then all waiting requests fail.
+/// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, waiting: Arc<Waiting>) {
     while let Ok(contents) = read_frame(&mut reader, ANSWER_BYTES_MAX + OVERHEAD_BYTES).await {
         let Ok((number, answered, reason)) = wire::decode_reply(contents) else { break };
@@ -128,6 +132,7 @@ async fn read(mut reader: Reader, waiting: Arc<Waiting>) {
     *lock(&waiting.replies) = None;
 }
 
+/// Reads a frame of at most `bytes_max` bytes and verifies its checksum. Returns the contents.
 pub(crate) async fn read_frame(reader: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> Result<Bytes, ()> {
     let mut header = [0; HEADER_BYTES];
     reader.read_exact(&mut header).await.map_err(drop)?;
@@ -141,7 +146,7 @@ pub(crate) async fn read_frame(reader: &mut (impl AsyncRead + Unpin), bytes_max:
     Ok(contents.into())
 }
 
-/// Writes all of these bytes, and flushes them: TLS would hold them back.
+/// Writes all of `bytes` and flushes, because TLS would buffer them.
 pub(crate) async fn write_flushed(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     writer.write_all(bytes).await?;
     writer.flush().await

@@ -1,4 +1,4 @@
-//! Resolves a member's address, connects and greets.
+//! Resolves a member's address, connects, and runs the handshake.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::greeting::introduce;
 use crate::keepalive::enable_keepalive;
 
 const NO_ANSWER: &str = "it does not answer";
-/// The head start of each address before the next one is tried in parallel.
+/// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The member that a client looks for, and how it introduces itself.
+/// The member to connect to, and the client's credentials.
 struct Target<'a> {
     address: Address,
     cluster: &'a str,
@@ -26,7 +26,7 @@ struct Target<'a> {
     credentials: &'a ClientCredentials,
 }
 
-/// Connects to a member of the cluster at an address (`host:port`), within `max`, or says why not.
+/// Connects to the member at `address` (`host:port`) within `max`. The error is a message for the user.
 pub(crate) async fn dial(
     address: &str,
     (cluster, group): (&str, GroupId),
@@ -42,8 +42,8 @@ pub(crate) async fn dial(
 }
 
 impl Target<'_> {
-    /// Tries the addresses in turn without waiting for one to fail before the next begins (RFC 8305). So a dead address neither hides later
-    /// ones nor delays each connection much.
+    /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap (Happy Eyeballs, RFC 8305), so a dead
+    /// address neither hides later addresses nor adds much latency.
     async fn first_that_greets(&self, addresses: &[SocketAddr], deadline: Instant) -> Result<Socket, String> {
         let (mut others, mut greetings) = (addresses.iter(), FuturesUnordered::new());
         let mut problem =
@@ -80,8 +80,8 @@ mod tests {
     use crate::wire::WELCOME;
 
     #[tokio::test]
-    async fn a_dead_address_does_not_hide_a_living_one() {
-        // The system accepts connections for both, but a member greets behind only one.
+    async fn dead_address_does_not_hide_live_address() {
+        // The OS accepts connections on both listeners, but only the second completes the handshake.
         let [dead, living] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = [&dead, &living].map(|listener| listener.local_addr().unwrap());
         living.set_nonblocking(true).unwrap();
@@ -92,7 +92,7 @@ mod tests {
             stream.write_u8(WELCOME).await.unwrap();
             stream
         });
-        // If each address got a share of this hour, the test would time out.
+        // If the timeout were divided among the addresses, the test would time out.
         let deadline = Instant::now() + Duration::from_secs(3600);
         let credentials = ClientCredentials::default();
         let target = Target {

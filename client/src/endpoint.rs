@@ -1,4 +1,4 @@
-//! [`Endpoint`]: the client's access to one member. [`InProcess`] is that of a node in the same process.
+//! [`Endpoint`]: how a client reaches a member. [`InProcess`] is the endpoint of a node in the same process.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -13,61 +13,61 @@ use crate::panics::log_panic;
 /// A client's request to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// A session request. The command, in its byte form, is empty when a session is opened or closed.
+    /// A request in a session: a command, or opening or closing the session.
     Session {
-        /// The session's header of the command.
+        /// The session operation.
         op: SessionOp,
-        /// The command.
+        /// The encoded command. Empty when a session is opened or closed.
         command: Bytes,
     },
-    /// A query, in its byte form.
+    /// A read-only query.
     Query {
         /// The read level.
         level: ReadLevel,
-        /// The query.
+        /// The encoded query.
         query: Bytes,
     },
 }
 
-/// A member's answer.
+/// A member's reply to a [`Request`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// To a session request: the index at which it was applied, and the answer.
+    /// The reply to a session request: the index at which the request was applied, and its result.
     Session(Index, SessionAnswer),
-    /// To a query, in its byte form.
+    /// The encoded result of a query.
     Query(Bytes),
 }
 
-/// The client's access to one member. If a request may have been carried out although its answer was lost, the error is
-/// [`Error::OutcomeUnknown`]. Any other error means that it certainly was not.
+/// A client's channel to a member. If a request may have been applied although its reply was lost, the error must be
+/// [`Error::OutcomeUnknown`]. Any other error means that the request was certainly not applied.
 #[async_trait]
 pub trait Endpoint: Send + Sync + 'static {
-    /// Sends a request and waits for the answer.
+    /// Sends a request and waits for the reply.
     ///
     /// # Errors
     /// The [`Error`] of this attempt.
     async fn ask(&self, request: Request) -> Result<Reply, Error>;
 
-    /// The leader, as far as this endpoint knows.
+    /// Returns the leader, as far as this endpoint knows.
     fn leader(&self) -> Option<NodeId>;
 
-    /// Why there is no leader, and the remedy, if the member said so in its last answer.
+    /// Returns why there is no leader, and the remedy, if the member's last reply included a reason.
     fn why_no_leader(&self) -> Option<String> {
         None
     }
 }
 
-/// A node in this process.
+/// The [`Endpoint`] of a node in this process.
 #[derive(Debug)]
 pub struct InProcess<S: Queryable, D>(Node<S, D>);
 
 impl<S: Queryable, D> InProcess<S, D> {
-    /// The endpoint of this node.
+    /// Creates the endpoint of `node`.
     pub fn new(node: Node<S, D>) -> Self {
         Self(node)
     }
 
-    /// The endpoints of these nodes, as a [`Client`](crate::Client) takes them.
+    /// Returns the endpoints of `nodes`, for [`Client::with_config`](crate::Client::with_config).
     pub fn members(
         nodes: impl IntoIterator<Item = Node<S, D>>,
     ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)>
@@ -95,6 +95,7 @@ impl<S: Queryable, D: 'static> Endpoint for InProcess<S, D> {
 
 pub(crate) const READ_PANICKED: &str = "the read panicked";
 
+/// Executes `request` on `node`.
 async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<Reply, Error> {
     match request {
         Request::Session { op, command } => {
@@ -108,7 +109,7 @@ async fn answer<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result<
     }
 }
 
-/// Runs a query, and gives the answer to `keep` before the node runs the next one.
+/// Runs a query, and passes the encoded result to `keep` before the node runs the next query.
 pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     node: &Node<S, D>,
     level: ReadLevel,
@@ -117,7 +118,7 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
 ) -> Result<T, Error> {
     let query = S::Query::decode(query)
         .map_err(|error| Error::Refused { reason: format!("the question does not decode: {error}") })?;
-    // The node would catch a panic, too, but tell only the client.
+    // The node would catch a panic too, but would not log it.
     let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
     node.read_at(level, read).await?.unwrap_or_else(|panic| {
         log_panic(&format!("a client's query on node {}", node.id()), &*panic);
@@ -125,7 +126,7 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     })
 }
 
-/// The byte form of a command, a query or an answer.
+/// Encodes a command, a query or a query result.
 pub(crate) fn encode(payload: &impl Payload) -> Result<Bytes, Error> {
     let mut bytes = BytesMut::new();
     payload.encode(&mut bytes).map_err(|error| Error::Refused { reason: error.to_string() })?;

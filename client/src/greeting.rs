@@ -1,6 +1,6 @@
-//! The greeting, from both sides: what client and member say to each other before the first request. The module `wire` has the bytes.
+//! The server side of the handshake. [`wire`](crate::protocol::wire) specifies the bytes.
 //!
-//! With a secret, each side proves that it knows it, by a MAC over both sides' first messages, which hold a fresh random number each.
+//! With a secret, each side proves knowledge of the secret by a MAC over both sides' first messages, which each hold a fresh nonce.
 
 use std::io;
 
@@ -27,14 +27,14 @@ const ASKS_FOR_PROOF: &str = "it asks for a secret or a certificate; give the cl
 const WRONG_SECRET: &str = "the client's secret is none that this member knows; give both the same";
 const UNPROVEN: &str = "it does not know the client's secret; give it the same one, or check the address";
 
-/// Introduces a client to the member behind `stream`, or returns why it is not admitted.
+/// Runs the client side of the handshake. The error states why the client was not admitted.
 pub(crate) async fn introduce(
     stream: &mut Socket,
     (cluster, group): (&str, GroupId),
     credentials: &ClientCredentials,
 ) -> Result<(), String> {
     let secret = credentials.secret.as_ref();
-    // The oldest form that will do, so that older members understand it.
+    // Use the oldest sufficient handshake version, so that older members accept it.
     let names_group = group != GroupId::ZERO;
     let proves = names_group || secret.is_some() || credentials.is_operator;
     let (magic, why_closed) = match (names_group, proves) {
@@ -83,7 +83,7 @@ async fn welcomed(stream: &mut Socket) -> Result<(), String> {
     }
 }
 
-/// Sends a part of the greeting. If the member has closed the connection, the next read finds out, with the reason if there is one.
+/// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and returns the member's reason if any.
 async fn send(stream: &mut Socket, bytes: &[u8]) {
     let _ = write_flushed(stream, bytes).await;
 }
@@ -93,10 +93,12 @@ const fn refusal_in(_: &io::Error) -> Option<String> {
     None
 }
 
+/// Formats an I/O error for the user.
 fn shown(error: io::Error) -> String {
     refusal_in(&error).unwrap_or_else(|| error.to_string())
 }
 
+/// Reads the reason that follows the tag `REFUSED`.
 async fn refusal(stream: &mut Socket) -> io::Result<String> {
     let len = stream.read_u16_le().await?;
     let mut reason = vec![0; usize::from(len)];
@@ -104,8 +106,10 @@ async fn refusal(stream: &mut Socket) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&reason).into_owned())
 }
 
-/// Greets a client as a member of `cluster`. `take_permit` gets the group that it names, and may refuse it with a reason. Returns what the
-/// client may do, and its permit to be connected; `None` if it was refused.
+/// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission and connection permit, or `None` if
+/// the client was refused.
+///
+/// `take_permit` receives the requested group after authentication, and may refuse the client with a reason.
 pub(crate) async fn admit<P>(
     stream: &mut Socket,
     cluster: &str,
@@ -132,7 +136,7 @@ pub(crate) async fn admit<P>(
         if proves { challenge(stream, &hello, access, without).await? } else { Ok((without, None)) };
     let (permission, proof) = match admitted {
         Ok((Some(permission), proof)) => (without.map_or(permission, |other| other.max(permission)), proof),
-        // The cluster's name is no stranger's business either.
+        // Checked before the cluster name, which must not be revealed to unauthenticated clients.
         Ok((None, _)) => {
             let reason = match stream {
                 Socket::Plain(_) => ASKS_FOR_SECRET,
@@ -144,7 +148,7 @@ pub(crate) async fn admit<P>(
         Err(WrongSecret) => return refuse(stream, WRONG_SECRET).await,
     };
     let asked = &hello[name];
-    // An operator's program may leave out the name.
+    // An admin client may omit the name.
     if asked != cluster.as_bytes() && !(proves && asked.is_empty()) {
         let asked = String::from_utf8_lossy(asked);
         return refuse(stream, &format!("it belongs to the cluster {cluster}, not to {asked}")).await;
@@ -156,18 +160,19 @@ pub(crate) async fn admit<P>(
     let welcome: Vec<u8> = [WELCOME].into_iter().chain(proof.into_iter().flatten()).collect();
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
-        // It may take a backup.
+        // An administrator may download a backup.
         allow_pauses(stream.tcp());
     }
     Ok(Some((permission, permit)))
 }
 
+/// The client's proof matches no configured secret.
 struct WrongSecret;
 
-/// What a client may do, and the member's own proof for it.
+/// The client's permission, and the server's own proof if the client proved a secret.
 type Admitted = (Option<Permission>, Option<[u8; PROOF_BYTES]>);
 
-/// Lets the client prove its secret, if it has one.
+/// Sends a challenge, and verifies the client's proof if the client has a secret.
 async fn challenge(
     stream: &mut Socket,
     hello: &[u8],
@@ -187,6 +192,7 @@ async fn challenge(
     Ok(proven.map(|(permission, key)| (Some(permission), Some(own(key)))).ok_or(WrongSecret))
 }
 
+/// Sends a refusal with `reason`.
 async fn refuse<T>(stream: &mut Socket, reason: &str) -> io::Result<Option<T>> {
     let mut refusal = vec![REFUSED];
     refusal.extend_from_slice(&(reason.len() as u16).to_le_bytes());
@@ -195,6 +201,7 @@ async fn refuse<T>(stream: &mut Socket, reason: &str) -> io::Result<Option<T>> {
     Ok(None)
 }
 
+/// Returns a fresh random nonce.
 fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     let mut nonce = [0; NONCE_BYTES];
     getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
@@ -221,7 +228,7 @@ mod tests {
         [client, listener.accept().await.unwrap().0].map(Socket::Plain)
     }
 
-    /// The answer to the client, and the permission that the member grants it.
+    /// Runs a handshake. Returns the client's result and the permission that the member grants.
     async fn greet(
         access: &ClientAccess,
         credentials: &ClientCredentials,
@@ -234,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_secret_decides_what_its_client_may_do() {
+    async fn secret_determines_permission() {
         let access =
             ClientAccess::default().secret(Permission::Write, secret(1)).secret(Permission::Read, secret(2));
         let proving = |byte| ClientCredentials::from(secret(byte));
@@ -253,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_the_secret_cannot_pose_as_one_that_has_it() {
+    async fn reflected_proof_is_rejected() {
         let [mut client, mut member] = connected().await;
         let posing = async {
             let mut hello = [0; 9 + 7 + NONCE_BYTES];
@@ -261,7 +268,7 @@ mod tests {
             member.write_all(&[&[CHALLENGE][..], &[0; NONCE_BYTES]].concat()).await.unwrap();
             let mut proof = [0; 1 + PROOF_BYTES];
             member.read_exact(&mut proof).await.unwrap();
-            // The client's own proof is no use as the member's.
+            // Reflect the client's own proof, which must not be valid for the member.
             proof[0] = WELCOME;
             member.write_all(&proof).await.unwrap();
         };
@@ -270,7 +277,7 @@ mod tests {
         assert_eq!(told, Err(UNPROVEN.to_owned()));
     }
 
-    /// The first message of a client, and what it is told if the member then closes the connection, as one that does not know it does.
+    /// Returns a client's first message, and the client's error when the member closes the connection, as an older member would.
     async fn hello_of(group: u32, credentials: ClientCredentials) -> (Vec<u8>, String) {
         let [mut client, mut member] = connected().await;
         member.shutdown().await.unwrap();
@@ -282,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_another_group_than_0_takes_the_newest_greeting() {
+    async fn only_nonzero_group_uses_newest_handshake() {
         assert_eq!(hello_of(0, ClientCredentials::default()).await.0, b"qrclnt01\x07orchard");
         assert!(hello_of(0, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
         let (hello, told) = hello_of(0x0107, ClientCredentials::default()).await;
@@ -291,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn which_groups_there_are_is_no_business_of_strangers() {
+    async fn unauthenticated_client_cannot_probe_groups() {
         let access = ClientAccess::default().secret(Permission::Read, secret(1));
         let proving = |byte| ClientCredentials::from(secret(byte));
         for (credentials, reason) in [
@@ -307,7 +314,7 @@ mod tests {
         }
     }
 
-    /// What both sides make of noise behind a valid beginning: `true` if a side was satisfied.
+    /// Feeds arbitrary bytes to both sides of the handshake. Returns whether the member and the client accepted them.
     fn greet_noise(to_member: &[u8], to_client: &[u8]) -> [bool; 2] {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -326,7 +333,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_noise_is_a_greeting(
+        fn arbitrary_bytes_never_complete_handshake(
             magic in prop::sample::select(vec![&b""[..], MAGIC, PROVING_MAGIC, GROUP_MAGIC]),
             kind in 0..4_u8,
             noise in prop::collection::vec(any::<u8>(), 0..400),

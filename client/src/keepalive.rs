@@ -1,4 +1,4 @@
-//! Detects that a client's machine is gone, which closes no connection.
+//! TCP keepalive, which detects a peer whose machine disappeared without closing the connection.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 #[cfg(unix)]
 const PROBES: u32 = 3;
-/// Where the system supports it, a connection also ends when sent data is unacknowledged for this long.
+/// `TCP_USER_TIMEOUT`: the connection is closed when sent data stays unacknowledged for this duration.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
 
-/// Makes the system close this connection within a minute after the other machine has disappeared. For listeners of your own: a
-/// [`ClientListener`](crate::ClientListener) does it for each of its clients.
+/// Enables TCP keepalive, so that the OS closes the connection within 1 minute after the peer's machine has disappeared. For custom
+/// listeners: a [`ClientListener`](crate::ClientListener) does this for each of its clients.
 pub fn enable_keepalive(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY);
@@ -27,8 +27,8 @@ pub fn enable_keepalive(stream: &TcpStream) {
     let _ = socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
 }
 
-/// Lets the other end stop reading for as long as it likes: a backup goes to a disk or a network that may be slow. The system would take a
-/// living machine that does not read for one that is gone.
+/// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to a slow disk or network, and the OS would
+/// treat a live peer that does not read as dead.
 pub(crate) fn allow_pauses(stream: &TcpStream) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let _ = SockRef::from(stream).set_tcp_user_timeout(None);
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_machine_that_is_gone_is_noticed_within_a_minute() {
+    async fn keepalive_detects_dead_peer_within_a_minute() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         enable_keepalive(&stream);

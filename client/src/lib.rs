@@ -3,29 +3,34 @@
 //! ```text
 //!   Client ──► Endpoint ──► InProcess ────────────────────────────► Node
 //!      │          └───────► Remote ──── TCP ────► ClientListener ─────► Node
-//!      └ session, numbers, retries
+//!      └ session, sequence numbers, retries
 //! ```
 //!
-//! * [`Client`]: numbers each command, tries one member after the other until one answers, follows the leader, and spreads reads. The
-//!   replicas remember their answers (see the sessions of the `node` crate), so retries are idempotent.
-//! * [`Endpoint`]: the access to one member. [`InProcess`] wraps a node; [`Remote`] uses TCP. You can write your own.
-//! * [`AdminClient`]: changes the members and shows their status, through the same listeners.
-//! * [`RestoreListener`]: where a node waits for the backup with which it begins.
-//! * [`ClientListener`]: the server side of [`Remote`], beside a node, or beside a host for all its groups. Bounded in connections,
-//!   requests, bytes and time. `docs/wire-format.md` specifies the protocol between the two.
+//! * [`Client`]: numbers each command, retries on other members, follows the leader, and distributes reads. The replicas cache responses
+//!   per session (see the `node` crate), so retries are idempotent.
+//! * [`Endpoint`]: the channel to a member. [`InProcess`] wraps a node; [`Remote`] uses TCP. You can implement your own.
+//! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through the same listeners.
+//! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host. Limits connections, requests, memory and
+//!   time. `docs/wire-format.md` specifies the protocol.
+//! * [`RestoreListener`]: receives the backup from which a node bootstraps a new cluster.
 //!
 //! # Guarantees
 //!
-//! * **Exactly once by construction.** A command keeps its number through all attempts. It gets a new number only if no attempt with the
-//!   old one can have been carried out. If that is unknown, the command ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown),
-//!   and never happens twice.
-//! * **A restarted process is another client.** The replicas do not recognise commands of the earlier process. A command that is retried
-//!   across restarts needs an idempotency key of its own.
-//! * **Hostile bytes close a connection.** Nothing is allocated for an unchecked length, and nothing panics.
-//! * **A panic of the service's code is logged and answered.** If a query panics, or its decoder, or the encoder of its answer, the listener
-//!   refuses that request, and serves the others.
-//! * **Clients prove who they are**, if [`ClientAccess`] asks for it, by a secret or a certificate, and may do what that allows. With the
-//!   feature `tls` connections are encrypted.
+//! * **Exactly once.** A command keeps its sequence number through all attempts. The command gets a new number only if no earlier attempt
+//!   can have been applied. If that is unknown, the command fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and is
+//!   never applied twice.
+//! * **A restarted process is a new client.** The replicas do not recognise commands of the earlier process. A command that is retried
+//!   across restarts needs its own idempotency key.
+//! * **Invalid input closes the connection.** Nothing is allocated for an unchecked length, and nothing panics.
+//! * **Panics in the service's code are contained.** If a query, its decoder or the encoder of its result panics, the listener logs the
+//!   panic, refuses that request, and continues to serve other requests.
+//! * **Clients are authenticated** by a secret or a certificate if [`ClientAccess`] requires it, and get the corresponding [`Permission`].
+//!   The feature `tls` adds encryption.
+//!
+//! # Modules
+//!
+//! `protocol` has the messages and their encoding. `client` and `server` implement the two sides and do not import each other. `admin` builds
+//! on `client`.
 
 mod accept;
 mod access;

@@ -1,4 +1,4 @@
-//! [`ClientListener`]: accepts clients over TCP, beside a member or a host, and hands each to the group that it names.
+//! [`ClientListener`]: accepts clients over TCP for a node or a host, and routes each connection to the requested group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,38 +28,33 @@ use crate::options::ClientPortOptions;
 use crate::server::{AnyHost, Limits, Server, Service, outgoing};
 use crate::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
 
-/// The client listener of a member, or of a host with all its groups: accepts requests until it is dropped.
+/// The TCP server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
 ///
-/// Whom it admits, and whether it encrypts, is decided by [`ClientAccess`]. That and the limits hold for all its groups together. Invalid
-/// bytes close their connection.
+/// Open a listener with [`ClientListenerConfig::open`]. [`ClientAccess`] sets authentication and encryption. The access policy and the limits
+/// apply to all groups together. Invalid input closes the connection.
 pub struct ClientListener {
     address: SocketAddr,
     port: Arc<Port>,
     accepting: JoinHandle<()>,
 }
 
-/// The former name of [`ClientListener`].
 #[deprecated(note = "it is called `ClientListener`")]
 pub type ClientPort = ClientListener;
 
-/// What the connections of a listener share.
+/// State shared by all connections of a listener.
 struct Port {
     cluster: ClusterName,
     node: NodeId,
     access: ClientAccess,
-    /// How many were admitted.
+    /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
     served: Mutex<BTreeMap<GroupId, Arc<dyn Service>>>,
-    /// `None` if it was opened on a node.
+    /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
 }
 
 impl ClientListener {
-    /// Opens the listener on a node. Port 0 lets the system choose one.
-    ///
-    /// # Errors
-    /// As for [`ClientListenerConfig::open`], which has all options and their ranges.
     pub async fn open<S: Queryable, D: 'static>(
         address: impl ToSocketAddrs,
         node: Node<S, D>,
@@ -92,13 +87,13 @@ impl ClientListener {
         Ok(Self { address, port, accepting: tokio::spawn(accepting) })
     }
 
-    /// The address that it listens on.
+    /// Returns the address that the listener is bound to.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves the clients that name the [group](Node::group) of this node. The groups of a listener may have different state machines.
-    /// An earlier node of that group is replaced, and its clients connect anew.
+    /// Serves the clients that request the [group](Node::group) of `node`. The groups of a listener may have different state machines.
+    /// An earlier node of that group is replaced, and its clients reconnect.
     ///
     /// # Errors
     /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to the group `u32::MAX`.
@@ -119,7 +114,7 @@ impl ClientListener {
         Ok(())
     }
 
-    /// Closes the connections of this group's clients, refuses further ones, and drops its node. Returns whether it was served.
+    /// Stops serving `group`: closes its connections, refuses new connections, and drops its node. Returns whether the group was served.
     pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
         let removed = lock(&self.port.served).remove(&group.into());
         removed.inspect(|service| service.close()).is_some()
@@ -149,7 +144,7 @@ impl Port {
         Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host })
     }
 
-    /// Binds the address. Returns it, and the task that accepts.
+    /// Binds `address`. Returns the bound address and the accept loop.
     async fn listen(
         self: &Arc<Self>,
         address: impl ToSocketAddrs,
@@ -174,7 +169,7 @@ impl Port {
         replaced.inspect(|service| service.close());
     }
 
-    /// What serves the clients that name this group; `None` for those that name none.
+    /// Returns the service for `group`, `None` for `NO_GROUP`, or the reason for refusing the client.
     fn service(&self, group: GroupId) -> Result<Option<Arc<dyn Service>>, String> {
         let service = lock(&self.served).get(&group).cloned();
         if service.is_some() || group == NO_GROUP {
@@ -183,6 +178,7 @@ impl Port {
         Err(format!("it does not serve group {group}; name one that it serves: `quorate groups` lists them"))
     }
 
+    /// Runs the handshake, and then serves the connection until it ends.
     async fn serve(self: Arc<Self>, stream: TcpStream, is_admitted: Arc<AtomicBool>) {
         let _ = stream.set_nodelay(true);
         enable_keepalive(&stream);
@@ -209,7 +205,7 @@ impl Port {
         }
     }
 
-    /// Serves a client that names no group. It can only ask which there are; every permission allows that.
+    /// Serves a connection to `NO_GROUP`, which can only list the groups. Every permission allows that.
     async fn list_groups(&self, mut socket: Socket) -> Option<()> {
         let Limits { options, answers, .. } = &*self.limits;
         loop {
@@ -227,6 +223,7 @@ impl Port {
         }
     }
 
+    /// Returns the status of all stored and served groups, sorted by ID.
     fn groups(&self) -> Vec<GroupStatus> {
         let stored = self
             .host
@@ -242,7 +239,7 @@ impl Port {
     }
 }
 
-/// Counts a client as admitted, until this is dropped.
+/// A slot in the connection limit, released on drop.
 struct ClientPermit(Arc<AtomicUsize>);
 
 impl ClientPermit {

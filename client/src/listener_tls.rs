@@ -1,4 +1,4 @@
-//! [`ListenerTls`]: a member's side of TLS with its clients.
+//! [`ListenerTls`]: server-side TLS settings of a client listener.
 
 use std::io;
 use std::path::Path;
@@ -18,10 +18,10 @@ use crate::access::Permission;
 use crate::client_tls::PROTOCOL;
 use crate::reloadable::{Reloadable, Sources};
 
-/// TLS on a member's [`ClientListener`](crate::ClientListener): version 1.3, with a certificate that names the host at which clients dial
-/// the member. Clients without TLS are refused.
+/// TLS 1.3 settings of a [`ClientListener`](crate::ClientListener). The certificate must name the host that clients dial. Clients without TLS
+/// are refused.
 ///
-/// A secret works inside TLS as without. Beside secrets, or instead, [`admit`](Self::admit) lets clients in by certificates.
+/// Secrets work the same with and without TLS. [`admit`](Self::admit) authenticates clients by certificate, in addition to secrets or instead.
 ///
 /// ```no_run
 /// use quorate_client::{ClientAccess, ListenerTls, Permission};
@@ -33,15 +33,15 @@ use crate::reloadable::{Reloadable, Sources};
 /// # Ok(()) }
 /// ```
 ///
-/// A certificate for the members' port serves this one, too, if it also names the host. With openssl, after the steps for `Tls`:
+/// A certificate for the peer port also serves the client port if it names the host. With openssl, after the steps for `Tls`:
 ///
 /// ```sh
 /// openssl x509 -req -in node-2.csr -CA ca.pem -CAkey ca-key.pem -days 365 -out node-2.pem -extfile <(printf \
 ///     "subjectAltName=DNS:node-2.orchard.quorate,DNS:node-2.example,IP:10.0.0.2\nextendedKeyUsage=serverAuth,clientAuth\n")
 /// ```
 ///
-/// To renew certificates, keep a clone and call its [`reload`](Self::reload): it reads the files of all clones again, whatever was added to
-/// them since.
+/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the files of all clones, including files that
+/// were added after cloning.
 #[derive(Clone, Debug)]
 pub struct ListenerTls {
     files: Reloadable<Files>,
@@ -51,20 +51,20 @@ pub struct ListenerTls {
 struct Files {
     certificate: Source,
     key: Source,
-    /// The authorities whose certificates give a permission.
+    /// The client CAs, each with the permission that its certificates grant.
     admitted: Vec<(Permission, Source)>,
 }
 
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
-    /// For browsers.
+    /// Configuration for HTTPS, which requests no client certificate.
     http: Arc<ServerConfig>,
     admitted: Vec<(Permission, Arc<dyn ClientCertVerifier>)>,
 }
 
 impl ListenerTls {
-    /// From files in PEM or DER form: the member's certificate (with intermediates, if any), and its private key.
+    /// Loads the member's certificate (with intermediates, if any) and its private key from PEM or DER files.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
@@ -73,18 +73,17 @@ impl ListenerTls {
         Ok(Self { files: Reloadable::new(Files { certificate, key, admitted: Vec::new() })? })
     }
 
-    /// Like [`from_files`](Self::from_files), from memory.
+    /// Loads certificate and key like [`from_files`](Self::from_files), from memory.
     ///
     /// # Errors
-    /// If one of them has the wrong content.
+    /// If the certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TransportError> {
         let (certificate, key) = (certificate.into(), key.into());
         Ok(Self { files: Reloadable::new(Files { certificate, key, admitted: Vec::new() })? })
     }
 
-    /// Lets clients do this if they present a certificate that an authority in this file has signed. The certificate must be valid for
-    /// clients (`clientAuth`, if it names a usage); its name does not matter. As the first secret, the first authority closes the listener
-    /// to other clients.
+    /// Grants `permission` to clients whose certificate is signed by a CA in the file `authority`. The certificate must be valid for clients
+    /// (`clientAuth`, if it names a usage); its name does not matter. Once a CA is added, clients without credentials are refused.
     ///
     /// # Errors
     /// If the file cannot be read or has the wrong content.
@@ -92,10 +91,10 @@ impl ListenerTls {
         self.admitting(permission, authority.as_ref().into())
     }
 
-    /// Like [`admit`](Self::admit), from memory.
+    /// Adds a client CA like [`admit`](Self::admit), from memory.
     ///
     /// # Errors
-    /// If it has the wrong content.
+    /// If `authority` holds no valid certificate.
     pub fn admit_pem(self, permission: Permission, authority: &[u8]) -> Result<Self, TransportError> {
         self.admitting(permission, authority.into())
     }
@@ -104,7 +103,7 @@ impl ListenerTls {
         Ok(Self { files: self.files.with(|files| files.admitted.push((permission, authority)))? })
     }
 
-    /// Reads the files again. New connections use their content; existing ones are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
     /// If a file is invalid; nothing changes then.
@@ -112,17 +111,17 @@ impl ListenerTls {
         self.files.reload(|_| ())
     }
 
-    /// Replaces certificate and key by others from memory, for new connections.
+    /// Replaces certificate and key from memory, for new connections.
     ///
     /// # Errors
-    /// If one of them is invalid; nothing changes then.
+    /// If the certificate or the key is invalid; nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
         let (certificate, key) = (Source::from(certificate), Source::from(key));
         self.files.reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
     }
 
-    /// Encrypts a connection that a listener of your own has accepted. Returns it with what the client's certificate lets it do; `None` if
-    /// it has none. Give it a timeout: a client may stay silent.
+    /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the stream and the permission that the client's
+    /// certificate grants, if any. Call this with a timeout, because a client may send nothing.
     ///
     /// # Errors
     /// If the client does not use TLS, or its certificate is not accepted.
@@ -135,10 +134,10 @@ impl ListenerTls {
         Ok((stream, permission))
     }
 
-    /// Like [`accept`](Self::accept), for a listener that speaks HTTP/1.1, such as a status page. Browsers are asked for no certificate.
+    /// Runs the TLS handshake for an HTTP/1.1 listener, such as a status page. No client certificate is requested.
     ///
     /// # Errors
-    /// If the client does not use TLS, or speaks no HTTP/1.1.
+    /// If the client does not use TLS, or does not offer HTTP/1.1.
     pub async fn accept_http(
         self,
         stream: TcpStream,
@@ -150,7 +149,7 @@ impl ListenerTls {
         answer(self.files.loaded(|loaded| loaded.config.clone()), stream).await
     }
 
-    /// What the client's certificate lets it do.
+    /// Returns the highest permission that the client's certificate grants.
     pub(crate) fn permission(&self, stream: &TlsStream<TcpStream>) -> Option<Permission> {
         let (own, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
         let admitted = self.files.loaded(|loaded| loaded.admitted.clone());
@@ -161,23 +160,23 @@ impl ListenerTls {
         given.map(|(permission, _)| *permission).max()
     }
 
-    /// Whether some authority's certificates give a permission.
+    /// Returns whether any client CA is configured.
     pub(crate) fn admits(&self) -> bool {
         self.files.loaded(|loaded| !loaded.admitted.is_empty())
     }
 }
 
-/// The protocol name (ALPN) of browsers.
+/// The ALPN protocol name of HTTP/1.1.
 const HTTP: &[u8] = b"http/1.1";
 
-/// The most that is read of a client after its refusal.
+/// Maximum number of bytes drained from a client after a failed TLS handshake.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
 
 async fn answer(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
     match TlsAcceptor::from(config).accept(stream).into_fallible().await {
         Ok(stream) => Ok(Box::new(stream.into())),
         Err((error, mut stream)) => {
-            // If bytes of the client were left unread, it would get a reset, which may overtake the alert with the reason.
+            // Closing with unread bytes would send a TCP reset, which may overtake the TLS alert with the reason.
             let _ = stream.shutdown().await;
             let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
             Err(error)

@@ -1,4 +1,4 @@
-//! [`Members`]: the members that a client knows, and the one that it tries first.
+//! [`Members`]: a client's member list, and the member that the client tries first.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,7 +9,7 @@ use crate::endpoint::Endpoint;
 
 pub(crate) type Member = (NodeId, Arc<dyn Endpoint>);
 
-/// The members that a client knows. They can be replaced while requests are under way.
+/// A client's member list, which can be replaced while requests are in flight.
 pub(crate) struct Members {
     known: RwLock<Vec<Member>>,
     /// The position of the member to which the next command goes first.
@@ -30,12 +30,12 @@ impl Members {
         self.preferred.load(Ordering::Relaxed)
     }
 
-    /// The member for this turn, if there are any members.
+    /// Returns the member at `position` modulo the number of members, or `None` if the list is empty.
     pub(crate) fn at(&self, turn: usize) -> Option<Member> {
         self.with(|known| known.get(turn % known.len().max(1)).cloned())
     }
 
-    /// This member accepted a command. The next command goes first to the leader that it knows, or else to this member.
+    /// Records that `member` accepted a command. The next command goes first to the leader that `member` reported, or else to `member`.
     pub(crate) fn took_command(&self, (member, endpoint): &Member) {
         let place = self.with(|known| {
             let place_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
@@ -46,7 +46,7 @@ impl Members {
         }
     }
 
-    /// Why there is no leader, from the first member that has said so.
+    /// Returns the first explanation of a missing leader that any endpoint has.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
         self.with(|known| known.iter().find_map(|(_, endpoint)| endpoint.why_no_leader()))
     }

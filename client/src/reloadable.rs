@@ -1,4 +1,4 @@
-//! [`Reloadable`]: a TLS configuration made of files that can be read again.
+//! [`Reloadable`]: a TLS configuration whose files can be reloaded.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, Weak};
@@ -7,19 +7,19 @@ use consensus_api::TransportError;
 
 use crate::connection::lock;
 
-/// Where a configuration comes from.
+/// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {
     type Loaded: Clone + Debug;
 
-    /// Reads them.
+    /// Reads the inputs and builds the configuration.
     fn load(&self) -> Result<Self::Loaded, TransportError>;
 }
 
 /// A configuration with its sources.
 type Source<S> = Mutex<(S, <S as Sources>::Loaded)>;
 
-/// A configuration, and all in use that were made of the same one. They are read again together, but what was added to one is in no other: a
-/// certificate that administers through one port must not do so through another.
+/// A configuration, linked to all live configurations derived from the same original. The whole family is reloaded together. An addition
+/// affects only the configuration that it was made to: a CA that grants admin rights on one listener must not grant them on another.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloadable<S: Sources> {
     own: Arc<Source<S>>,
@@ -33,13 +33,13 @@ impl<S: Sources> Reloadable<S> {
         Ok(Self { family: Arc::new(Mutex::new(vec![Arc::downgrade(&own)])), own })
     }
 
-    /// Another one, with an addition.
+    /// Derives a new configuration in the same family, with `add` applied to its sources.
     pub(crate) fn with(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
         let mut sources = lock(&self.own).0.clone();
         add(&mut sources);
         let loaded = sources.load()?;
         let Self { own: before, family } = self;
-        drop(before); // unless there is a clone
+        drop(before); // leaves the family, unless a clone exists
         let own = Arc::new(Mutex::new((sources, loaded)));
         {
             let mut family = lock(&family);
@@ -49,7 +49,7 @@ impl<S: Sources> Reloadable<S> {
         Ok(Self { own, family })
     }
 
-    /// Changes the sources of all of them, and reads these again. If one is invalid, nothing changes.
+    /// Applies `change` to the sources of the whole family and reloads them. If any source is invalid, nothing changes.
     pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
         let family: Vec<_> = lock(&self.family).iter().filter_map(Weak::upgrade).collect();
         let renewed = family.iter().map(|one| {
@@ -63,7 +63,7 @@ impl<S: Sources> Reloadable<S> {
         Ok(())
     }
 
-    /// What `pick` takes of the configuration.
+    /// Calls `pick` with the loaded configuration.
     pub(crate) fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
         pick(&lock(&self.own).1)
     }
@@ -75,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    /// Sources that can go away.
+    /// Mock files; `false` means that the file was deleted.
     #[derive(Clone)]
     struct Files(Vec<Arc<AtomicBool>>);
 
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_reads_what_is_in_use_and_nothing_else() {
+    fn reload_skips_dropped_configurations() {
         let file = || Arc::new(AtomicBool::new(true));
         let (one, other) = (file(), file());
         let kept = Reloadable::new(Files(vec![one])).unwrap();

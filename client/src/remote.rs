@@ -15,10 +15,10 @@ use crate::endpoint::{Endpoint, Reply, Request};
 use crate::keepalive::allow_pauses;
 use crate::wire::Call;
 
-/// A member's client listener. Connects with the first request, and reconnects after a connection ended.
+/// The [`Endpoint`] of a member's client listener over TCP. Connects on the first request, and reconnects after the connection has ended.
 ///
-/// A member is unresponsive if requests waited for a connection to it in vain. From then on requests fail at once, and the client
-/// reconnects in the background until the member answers.
+/// After a slow failed attempt to connect, the member counts as unresponsive. Requests then fail at once, and the endpoint reconnects in
+/// the background until the member responds.
 #[derive(Debug)]
 pub struct Remote {
     inner: Arc<RemoteInner>,
@@ -26,7 +26,7 @@ pub struct Remote {
     leader: Mutex<Option<NodeId>>,
     /// Why there is no leader, as the member reported last.
     unled: Mutex<Option<String>>,
-    /// Set if neither this address nor that of any other member is valid, so that requests fail at once.
+    /// Set if no member of the list has a valid address, so that requests are refused at once instead of retried.
     hopeless: Option<AddressError>,
 }
 
@@ -40,28 +40,28 @@ struct RemoteInner {
     connect_max: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
-    /// When the member was last found unresponsive, unless it has answered since.
+    /// When the member was last found unresponsive. Cleared when the member responds.
     unresponsive_since: Mutex<Option<Instant>>,
 }
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A member is unresponsive if connecting failed after at least this long. A member that refuses at once delays no request.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(100);
-/// The pause before an unresponsive member is tried again.
+/// Backoff before an unresponsive member is dialled again.
 const UNRESPONSIVE_PAUSE: Duration = Duration::from_secs(1);
 
 impl Remote {
-    /// The member with this client address (`host:port`), in the cluster of this name.
+    /// Creates the endpoint of the member of `cluster` whose client listener is at `address` (`host:port`).
     pub fn new(cluster: impl Into<String>, address: impl Into<String>) -> Self {
         Self::within(CONNECT_MAX, cluster.into(), address.into(), ClientCredentials::default())
     }
 
-    /// Like [`new`](Self::new), for a member that [asks for a secret](crate::ClientAccess). Both sides prove that they know it.
+    /// Creates an endpoint like [`new`](Self::new), for a member that [requires a secret](crate::ClientAccess). Authentication is mutual.
     pub fn with_secret(cluster: impl Into<String>, address: impl Into<String>, secret: Secret) -> Self {
         Self::with_credentials(cluster, address, secret)
     }
 
-    /// Like [`new`](Self::new), with a secret, with TLS, or with both.
+    /// Creates an endpoint like [`new`](Self::new), with a secret, with TLS, or with both.
     pub fn with_credentials(
         cluster: impl Into<String>,
         address: impl Into<String>,
@@ -91,14 +91,14 @@ impl Remote {
         Self { inner: Arc::new(inner), leader: Mutex::new(None), unled: Mutex::new(None), hopeless: None }
     }
 
-    /// The replica of another group at the same address, on a connection of its own. Without this it is that of group 0.
+    /// Returns the endpoint of another group at the same address, with its own connection. The default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
         let RemoteInner { cluster, address, credentials, connect_max, .. } = &*self.inner;
         Self::of((cluster.clone(), group.into()), address.clone(), credentials.clone(), *connect_max)
     }
 
-    /// Members of the cluster of this name, each with its client address, as a [`Client`](crate::Client) takes them.
+    /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).
     pub fn members(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -106,7 +106,7 @@ impl Remote {
         Self::members_with_credentials(cluster, members, ClientCredentials::default())
     }
 
-    /// Like [`members`](Self::members), for members that [ask for a secret](crate::ClientAccess).
+    /// Returns endpoints like [`members`](Self::members), for members that [require a secret](crate::ClientAccess).
     pub fn members_with_secret(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -115,7 +115,7 @@ impl Remote {
         Self::members_with_credentials(cluster, members, secret)
     }
 
-    /// Like [`members`](Self::members), with a secret, with TLS, or with both.
+    /// Returns endpoints like [`members`](Self::members), with a secret, with TLS, or with both.
     pub fn members_with_credentials(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -124,7 +124,7 @@ impl Remote {
         Self::members_of_group(cluster, GroupId::ZERO, members, credentials)
     }
 
-    /// Like [`members_with_credentials`](Self::members_with_credentials), for one of the groups that these hosts serve.
+    /// Returns endpoints like [`members_with_credentials`](Self::members_with_credentials), for `group` on these hosts.
     pub fn members_of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
@@ -142,6 +142,7 @@ impl Remote {
         })
     }
 
+    /// Returns the open connection, dialling if needed. Fails at once while the member is unresponsive.
     async fn connection(&self) -> Result<Arc<Connection>, Error> {
         let inner = &self.inner;
         let unresponsive = || inner.unreachable("it did not answer a moment ago");
@@ -166,7 +167,7 @@ impl Remote {
         connecting.await.unwrap_or_else(|_| Err(inner.unreachable("this process ends")))
     }
 
-    /// Connects anew, for one long exchange, in which the member may pause.
+    /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket, Error> {
         let RemoteInner { address, cluster, group, credentials, connect_max, .. } = &*self.inner;
         let dialled = dial(address, (cluster, *group), credentials, *connect_max).await;
@@ -175,7 +176,7 @@ impl Remote {
         Ok(socket)
     }
 
-    /// Sends a call of any kind and waits for the answer.
+    /// Sends a request or an admin call and waits for the reply.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, Error> {
         if let Some(problem) = &self.hopeless {
             return Err(Error::Refused { reason: problem.to_string() });
@@ -192,7 +193,7 @@ impl Remote {
         reply
     }
 
-    /// Records why there is no leader, if the member said so. Logs a reason once, however many requests fail with it.
+    /// Records the member's explanation of a missing leader. Logs a reason once, however many requests fail with that reason.
     fn note_leaderless(&self, reason: Option<String>) {
         let mut known = lock(&self.unled);
         if *known != reason {
@@ -256,9 +257,9 @@ mod tests {
     use crate::connection::read_frame;
     use crate::wire::{self, MAGIC, WELCOME};
 
-    /// While one address is valid, its member may answer, so the request is not refused.
+    /// The request is refused only if all addresses are invalid: otherwise another member may respond.
     #[tokio::test]
-    async fn an_invalid_address_is_reported_at_once() {
+    async fn invalid_address_fails_at_once() {
         let ask = async |members: &[(u64, &str)]| {
             let (_, first) = Remote::members("counters", members.iter().copied()).next().unwrap();
             let request = Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() };
@@ -273,8 +274,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_member_keeps_its_callers_waiting_once() {
-        // The system accepts connections for it, but no member greets.
+    async fn unresponsive_member_delays_only_first_request() {
+        // The OS accepts connections, but nothing completes the handshake.
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = member.local_addr().unwrap().to_string();
         let connect_max = Duration::from_secs(1);
@@ -308,7 +309,7 @@ mod tests {
 
     const UNLED: &str = "node 3 has not answered; start it";
 
-    /// A member greets its next client, and says in its first answer why there is no leader.
+    /// Accepts a client, and replies to its first request with `NoLeader` and a reason.
     async fn answer_unled(member: &TcpListener) -> (OwnedReadHalf, OwnedWriteHalf) {
         let (mut reader, mut writer) = member.accept().await.unwrap().0.into_split();
         writer.write_u8(WELCOME).await.unwrap();
@@ -321,11 +322,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn why_there_was_no_leader_is_forgotten_with_the_member_that_said_so() {
+    async fn no_leader_reason_is_cleared_on_disconnect() {
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let remote = Remote::new("counters", member.local_addr().unwrap().to_string());
         let ask = || remote.ask(Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() });
-        // The member closes the connection instead of answering.
+        // The member closes the connection instead of replying.
         let (_, (mut reader, writer)) = join!(ask(), answer_unled(&member));
         assert_eq!(remote.why_no_leader().as_deref(), Some(UNLED));
         let end = async {
@@ -334,7 +335,7 @@ mod tests {
         };
         assert!(join!(ask(), end).0.unwrap_err().may_have_happened());
         assert_eq!(remote.why_no_leader(), None);
-        // The member closes the connection, and the next one before it has greeted.
+        // The member closes the connection, and closes the next connection before the handshake.
         let (_, stream) = join!(ask(), answer_unled(&member));
         assert_eq!(remote.why_no_leader().as_deref(), Some(UNLED));
         drop(stream);

@@ -1,4 +1,4 @@
-//! [`RestoreListener`]: where a node waits for the backup with which a new cluster begins.
+//! [`RestoreListener`]: receives the backup from which a node bootstraps a new cluster.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,15 +32,15 @@ use crate::greeting::admit;
 use crate::keepalive::enable_keepalive;
 use crate::wire::{self, Call, OVERHEAD_BYTES, PIECE_BYTES_MAX};
 
-/// The timeout of the greeting and of writing an answer.
+/// Timeout of the handshake, of reading the first call, and of writing a reply.
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// An operator whose program sends nothing for this long is given up. Its disk may be slow; if its machine is gone, that shows earlier.
+/// Idle timeout of an upload. Generous, because the sender's disk may be slow, and TCP keepalive detects a dead machine earlier.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 const WAITS: &str = "this node waits for the backup with which it begins; send one with `quorate restore FILE`, or start it without a restore";
 
-/// Waits for the backup with which a new cluster begins. An operator sends it with `quorate restore FILE`, or
-/// [`AdminClient::restore`](crate::AdminClient::restore). Only the service itself can read its state, so it opens this listener instead of
-/// starting its node, for example when it is run with `--restore`:
+/// A listener that receives the backup from which a new cluster is bootstrapped. An operator sends the backup with `quorate restore FILE` or
+/// [`AdminClient::restore`](crate::AdminClient::restore). Only the service can decode its state, so the service opens this listener instead
+/// of starting its node, for example when it is run with `--restore`:
 ///
 /// ```no_run
 /// # use consensus_api::{Engine, LogStorage, StateMachine, StorageError};
@@ -54,24 +54,24 @@ const WAITS: &str = "this node waits for the backup with which it begins; send o
 /// # Ok(state) }
 /// ```
 ///
-/// Then start the node with the same log and this state. If the new cluster begins with several members, each is sent the same backup.
+/// Then start the node with the same log and the returned state. If the new cluster has several initial members, send each the same backup.
 ///
-/// Only clients that may administer are heard: by default none.
+/// A restore requires [`Permission::Administer`], which no client has by default.
 #[derive(Debug)]
 pub struct RestoreListener {
     address: SocketAddr,
-    /// The new one.
+    /// The name of the new cluster.
     cluster: ClusterName,
     uploads: mpsc::Receiver<(Upload, Turn)>,
     accepting: JoinHandle<()>,
 }
 
-/// The backup that an operator sends. If the connection breaks before its end, reading fails with
+/// The byte stream of an uploaded backup. If the connection breaks before the end of the backup, reading fails with
 /// [`UnexpectedEof`](io::ErrorKind::UnexpectedEof).
 #[derive(Debug)]
 pub struct BackupUpload {
     from: DuplexStream,
-    /// Set before `from` ends, if the operator has said that nothing follows.
+    /// Set before `from` ends, if the sender has marked the end of the backup.
     is_complete: Arc<AtomicBool>,
 }
 
@@ -85,8 +85,7 @@ impl AsyncRead for BackupUpload {
         let read = Pin::new(&mut self.from).poll_read(cx, bytes);
         let has_ended = matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && room > 0;
         if has_ended && !self.is_complete.load(Acquire) {
-            // The listener reports to the operator that the backup has not arrived, so no node may begin with it, even if no byte is
-            // missing.
+            // Without the end marker the operator is told that the restore failed. So the restore must fail, even if no byte is missing.
             let problem = "the connection to the operator broke before the end";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, problem)));
         }
@@ -94,10 +93,10 @@ impl AsyncRead for BackupUpload {
     }
 }
 
-/// Held by the only operator whose backup is under way.
+/// The lock that allows only 1 upload at a time.
 type Turn = OwnedMutexGuard<()>;
 
-/// A connection on which a backup is to come.
+/// An admin connection on which a backup is about to be uploaded.
 struct Upload {
     number: u64,
     reader: Reader,
@@ -105,10 +104,10 @@ struct Upload {
 }
 
 impl RestoreListener {
-    /// Listens for operators that may administer the new cluster, which has this name.
+    /// Listens for admin clients. `cluster` is the name of the new cluster.
     ///
     /// # Errors
-    /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for a name that no cluster can have.
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name.
     pub async fn open(address: impl ToSocketAddrs, cluster: &str, access: ClientAccess) -> io::Result<Self> {
         let cluster = ClusterName::new(cluster).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidInput, format!("{cluster:?} is no name of a cluster"))
@@ -134,14 +133,15 @@ impl RestoreListener {
         Ok(Self { address, cluster, uploads, accepting: tokio::spawn(accept(listener, 0, greet)) })
     }
 
-    /// The address that it listens on.
+    /// Returns the address that the listener is bound to.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits for a backup of the cluster `old`, and begins the log of `node`, one of the new cluster's initial `members`, with it. Returns the
-    /// state machine with which to start the node. `open_log` and `machine` are called for each backup that is sent: if
-    /// [`restore_backup`] refuses it, the operator receives the reason, and may try again.
+    /// Waits for a backup of the cluster `old`, and initializes the log of `node` from it. `node` is among the new cluster's initial `members`.
+    /// Returns the state machine with which to start the node.
+    ///
+    /// `open_log` and `machine` are called for each upload. If [`restore_backup`] refuses a backup, the operator receives the reason and may retry.
     pub async fn begin<E: Engine, S: StateMachine, L: LogStorage>(
         self,
         old: &str,
@@ -157,15 +157,15 @@ impl RestoreListener {
         self.restore(restore).await
     }
 
-    /// Gives each backup that is sent to `restore`, which calls [`restore_backup`], until one is restored. The
-    /// operator receives the outcome, and may try again after a refusal.
+    /// Passes each uploaded backup to `restore`, which calls [`restore_backup`], until a restore succeeds. The operator receives the outcome,
+    /// and may retry after a refusal.
     pub async fn restore<T>(
         mut self,
         mut restore: impl AsyncFnMut(BackupUpload) -> Result<T, BackupError>,
     ) -> T {
         loop {
             let Some((mut upload, _turn)) = self.uploads.recv().await else {
-                // The task that accepts ends only with the runtime.
+                // The accept task ends only when the runtime shuts down.
                 return std::future::pending().await;
             };
             if !upload.answer(Ok(Bytes::new())).await {
@@ -188,7 +188,7 @@ impl RestoreListener {
             match restored {
                 Ok(restored) => {
                     upload.end(Ok(Bytes::new())).await;
-                    // The node that starts now may listen here.
+                    // Release the port, which the starting node may bind next.
                     self.accepting.abort();
                     let _ = (&mut self.accepting).await;
                     return restored;
@@ -208,7 +208,7 @@ impl Drop for RestoreListener {
     }
 }
 
-/// Answers an operator until it wants to send a backup.
+/// Runs the handshake and reads the first call. Returns the connection if the call starts a restore; replies to any other call.
 async fn greet(
     stream: TcpStream,
     cluster: &ClusterName,
@@ -247,15 +247,14 @@ async fn greet(
 }
 
 impl Upload {
-    /// Tells the operator; whether that worked.
+    /// Sends a reply. Returns whether the write succeeded.
     async fn answer(&mut self, outcome: Result<Bytes, Error>) -> bool {
         let answered = (None, outcome.map(Reply::Query));
         let frame = wire::encode_reply(self.number, &answered, "");
         matches!(timeout(STEP_MAX, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
     }
 
-    /// Tells the operator the outcome, and waits until its program has closed the connection: if this side closed it first, with bytes
-    /// left unread, the answer could be lost.
+    /// Sends the final reply, and waits until the client closes the connection. Closing first with unread bytes could discard the reply.
     async fn end(mut self, outcome: Result<Bytes, Error>) {
         if self.answer(outcome).await {
             let _ = timeout(STEP_MAX, copy(&mut self.reader, &mut sink())).await;
@@ -263,7 +262,7 @@ impl Upload {
     }
 }
 
-/// Passes a backup on, up to its end or that of the connection. An empty piece is its end.
+/// Copies chunks to `to` until the empty chunk that marks the end, or until the connection ends.
 async fn receive(reader: &mut Reader, mut to: DuplexStream, is_complete: &AtomicBool) {
     loop {
         let next = timeout(SILENCE_MAX, read_frame(reader, PIECE_BYTES_MAX + OVERHEAD_BYTES)).await;
@@ -276,14 +275,14 @@ async fn receive(reader: &mut Reader, mut to: DuplexStream, is_complete: &Atomic
     }
 }
 
-/// Does what may take long, and meanwhile tells the operator's program that this node does not hang.
+/// Runs `work`, and meanwhile sends empty chunks as heartbeats, so that the admin client does not time out.
 async fn alive_during<T>(work: impl Future<Output = T>, writer: &mut Writer, number: u64) -> T {
     let mut work = pin!(work);
     loop {
         if let Ok(done) = timeout(SIGN_EVERY, &mut work).await {
             return done;
         }
-        // If the operator has gone, the answer finds out.
+        // Sending the reply will detect a closed connection.
         let _ = timeout(STEP_MAX, write_flushed(writer, &wire::encode_piece(number, &[]))).await;
     }
 }

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-/// The numbers of unfinished commands. Numbers begin at 1 and are never reused.
+/// Allocator of sequence numbers, which tracks the unfinished commands. Numbers start at 1 and are never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Sequences {
     newest: u64,
     outstanding: BTreeSet<u64>,
 }
 
-/// How far numbers may run ahead of the lowest unfinished one: half of what the replicas allow.
+/// Maximum distance between a new number and the lowest unfinished number: half of what the replicas allow.
 const WINDOW: u64 = 512;
 
 impl Sequences {
-    /// A new number; `None` while the lowest unfinished one is too far behind.
+    /// Allocates the next number. Returns `None` while the window is full.
     pub(crate) fn take(&mut self) -> Option<u64> {
         let next = self.newest + 1;
         if next - self.lowest_outstanding() >= WINDOW {
@@ -24,12 +24,12 @@ impl Sequences {
         Some(next)
     }
 
-    /// The command with this number is finished or abandoned.
+    /// Marks a command as finished or abandoned.
     pub(crate) fn done(&mut self, sequence: u64) {
         self.outstanding.remove(&sequence);
     }
 
-    /// All commands below this number are finished or abandoned.
+    /// Returns the number below which all commands are finished or abandoned.
     pub(crate) fn lowest_outstanding(&self) -> u64 {
         self.outstanding.first().copied().unwrap_or(self.newest + 1)
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_outstanding_number_is_what_is_acknowledged() {
+    fn lowest_outstanding_advances_past_finished_commands() {
         let mut sequences = Sequences::default();
         assert_eq!(sequences.lowest_outstanding(), 1);
         assert_eq!([(); 3].map(|()| sequences.take()), [Some(1), Some(2), Some(3)]);
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_do_not_run_away_from_one_that_hangs() {
+    fn stuck_command_blocks_numbers_beyond_window() {
         let mut sequences = Sequences::default();
         let given = std::iter::from_fn(|| sequences.take()).take(10_000).count() as u64;
         assert_eq!(given, WINDOW);

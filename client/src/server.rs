@@ -1,4 +1,4 @@
-//! [`Server`]: serves the requests of the clients that a listener has admitted to one group.
+//! [`GroupService`]: serves the requests on the connections that a listener has admitted to a group.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
 use crate::panics::log_panic;
 use crate::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
 
-/// The limits of a listener, which its groups share.
+/// The configuration and the memory budgets of a listener, shared by its groups.
 pub(crate) struct Limits {
     pub(crate) options: ClientListenerConfig,
     requests: RequestBudget,
@@ -45,9 +45,9 @@ impl Limits {
     }
 }
 
-/// A [`Host`] of any engine.
+/// A type-erased [`Host`].
 pub(crate) trait AnyHost: Send + Sync {
-    /// The groups that have a log there, served or not.
+    /// Returns the groups that have a log on the host, served or not.
     fn groups(&self) -> Vec<GroupId>;
 
     fn connections(&self) -> Vec<PeerConnection>;
@@ -63,17 +63,18 @@ impl<D, E> AnyHost for Host<D, E> {
     }
 }
 
-/// A [`Server`] of any state machine.
+/// A type-erased [`GroupService`].
 pub(crate) trait Service: Send + Sync {
     /// Serves a connection until it ends.
     fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()>;
 
-    /// Ends all its connections.
+    /// Closes all connections of this service.
     fn close(&self);
 
     fn status(&self) -> Status;
 }
 
+/// Serves the client connections of a group from its local node.
 pub(crate) struct Server<S: Queryable, D> {
     node: Node<S, D>,
     /// `None` if the listener was opened on a node.
@@ -89,7 +90,7 @@ impl<S: Queryable, D> Server<S, D> {
         Self { node, host, limits, frame_bytes_max, is_closed: watch::Sender::new(false) }
     }
 
-    /// The node's status with the connections to its members: a group leaves them to its host, and operators need them before a removal.
+    /// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
     fn whole_status(&self) -> Status {
         let mut status = self.node.status();
         if let Some(host) = self.host.as_ref().filter(|_| status.connections.is_empty()) {
@@ -123,18 +124,20 @@ impl<S: Queryable, D: 'static> Service for Server<S, D> {
     }
 }
 
-/// A frame to send, and what is held until it is sent.
+/// A frame to send, and the reservation that is held until the frame is written.
 pub(crate) type Outgoing = (Bytes, Held);
 
+/// A reservation that an outgoing frame holds until the frame is written.
 #[allow(dead_code, reason = "dropping it releases it")]
 pub(crate) enum Held {
     Nothing,
-    /// Its share of the answer budget.
+    /// A response's share of the response budget.
     Answer(AnswerShare),
-    /// Counts a piece among those of its backup that are not sent yet.
+    /// A slot in the bounded queue of a backup's unsent chunks.
     Piece(OwnedSemaphorePermit),
 }
 
+/// Reads requests and spawns a task for each, up to `requests_max` at a time, until the connection ends.
 async fn take_requests<S: Queryable, D: 'static>(
     mut reader: Reader,
     server: Arc<Server<S, D>>,
@@ -165,7 +168,7 @@ async fn take_requests<S: Queryable, D: 'static>(
                     &server.limits.answers,
                 )
             };
-            // The service's own code runs in here, such as the decoder of its queries.
+            // Application code runs in here, such as the query decoder.
             let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
                 log_panic(&format!("a client's request to node {}", server.node.id()), &*panic);
                 after_panic(number, only_reads)
@@ -176,7 +179,7 @@ async fn take_requests<S: Queryable, D: 'static>(
     }
 }
 
-/// The answer to a request that has panicked. The node may have got a change before that.
+/// Returns the reply to a request whose handler panicked. The node may have received a write before the panic.
 fn after_panic(number: u64, only_reads: bool) -> Outgoing {
     let error = if only_reads {
         Error::Refused { reason: READ_PANICKED.to_owned() }
@@ -186,7 +189,7 @@ fn after_panic(number: u64, only_reads: bool) -> Outgoing {
     (wire::encode_reply(number, &(None, Err(error)), ""), Held::Nothing)
 }
 
-/// What a client must be allowed to do for this call.
+/// Returns the permission that `call` requires.
 const fn needed(call: &Call) -> Permission {
     match call {
         Call::Request(Request::Query { .. }) => Permission::Read,
@@ -195,7 +198,7 @@ const fn needed(call: &Call) -> Permission {
     }
 }
 
-/// The answer, and its share of the budget if it has one already.
+/// Authorizes and executes a call. Returns the reply, and its share of the response budget if already reserved.
 async fn answered<S: Queryable, D>(
     server: &Server<S, D>,
     (number, call): (u64, Call),
@@ -237,8 +240,8 @@ async fn answered<S: Queryable, D>(
     ((server.node.known_leader(), reply), counted)
 }
 
-/// Gives the answer to a query its share, or drops it. The node answers all queries that wait in a row: if their tasks counted them, all
-/// answers would be in memory before the first is counted.
+/// Reserves budget for a query result, or drops the result. Must run inside the query: the node runs all waiting queries back to back, so
+/// if the request tasks reserved budget, all results would be in memory before the first reservation.
 fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerShare>), Error> {
     if answer.len() > wire::ANSWER_BYTES_MAX {
         return Err(Error::TooLarge { bytes: answer.len(), bytes_max: wire::ANSWER_BYTES_MAX });
@@ -250,7 +253,8 @@ fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerS
     Ok((answer, Some(share)))
 }
 
-/// The same for a command: the node applies all commands of an entry in a row. The session remembers an answer that is dropped.
+/// Reserves budget for a command's response as the command is applied, because the node applies all commands of an entry back to back.
+/// A dropped response stays cached in the session.
 fn count_in_session(
     answer: SessionAnswer,
     answers: &AnswerBudget,
@@ -263,11 +267,11 @@ fn count_in_session(
     }
 }
 
-/// Replies up to this size are not counted, because a refusal would be no smaller.
+/// Size in bytes up to which a reply needs no budget, because an error reply would be no smaller.
 const UNCOUNTED_BYTES_MAX: usize = 256;
 const NOT_READ: &str = "there was no room for its answer, because clients have not read earlier ones";
 
-/// The answer as a frame, if there is room for it. Otherwise it is dropped, and the client gets an error and retries.
+/// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client retries.
 pub(crate) fn outgoing(
     number: u64,
     only_reads: bool,
@@ -282,7 +286,7 @@ pub(crate) fn outgoing(
     if let Some(share) = counted.or_else(|| answers.share(frame.len())) {
         return (frame, Held::Answer(share));
     }
-    // A query changes nothing. A command was applied, and its session remembers that.
+    // A query changes nothing. A command was applied, and its session deduplicates the retry.
     let refusal = if only_reads {
         Error::Busy { bytes_max: answers.bytes_max }
     } else {
@@ -291,7 +295,7 @@ pub(crate) fn outgoing(
     (wire::encode_reply(number, &(leader, Err(refusal)), ""), Held::Nothing)
 }
 
-/// The next request's frame. `None` at the end of the connection: closed, idle, or invalid.
+/// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame is invalid.
 async fn next_frame<S: Queryable, D>(
     reader: &mut Reader,
     server: &Server<S, D>,
@@ -307,7 +311,7 @@ async fn next_frame<S: Queryable, D>(
                 read.ok()?;
                 break;
             }
-            // A client that waits for an answer is not idle.
+            // A client that waits for a reply is not idle.
             Err(_) if !under_way.is_empty() => {}
             Err(_) => return None,
         }
@@ -318,16 +322,17 @@ async fn next_frame<S: Queryable, D>(
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
     within(server.limits.options.frame_max, reader.read_exact(&mut contents)).await?;
-    // Only now: a client that announces much and sends little must not take the budget from others.
+    // Reserve only after the first bytes: a client that announces a large frame and sends little must not hold budget.
     let share = server.limits.requests.share(len).await?;
     within(server.limits.options.frame_max, read_rest(reader, &mut contents, len)).await?;
     wire::check(&contents, checksum).ok()?;
     Some((contents.into(), share))
 }
 
-/// A client that pauses this long within a large request loses its connection, which frees its share.
+/// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which frees its budget.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
+/// Reads the remainder of a request until `contents` has `len` bytes.
 async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> io::Result<()> {
     contents.reserve_exact(len - contents.len());
     while contents.len() < len {
@@ -338,10 +343,11 @@ async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> i
     Ok(())
 }
 
+/// Writes queued frames until the queue closes or a write fails or times out.
 async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, options: &ClientListenerConfig) {
     let mut is_for_backup = false;
     while let Some((frame, held)) = queue.recv().await {
-        // A backup goes to a disk or a network that may be slow, and its client takes little memory meanwhile.
+        // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets the longer timeout.
         is_for_backup |= matches!(held, Held::Piece(_));
         let max = if is_for_backup { options.idle_max } else { options.frame_max };
         if within(max, write_flushed(&mut writer, &frame)).await.is_none() {

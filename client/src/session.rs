@@ -1,4 +1,4 @@
-//! [`Session`]: the client's side of a session, with the numbers of its commands.
+//! [`Session`]: the client side of a session, which allocates the sequence numbers of commands.
 
 use std::sync::Mutex;
 
@@ -8,10 +8,12 @@ use tokio::sync::Notify;
 use crate::connection::lock;
 use crate::sequences::Sequences;
 
+/// An open session, shared by the commands in flight.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) id: SessionId,
     sequences: Mutex<Sequences>,
+    /// Notified when a command finishes, which may advance the window.
     room: Notify,
 }
 
@@ -27,7 +29,7 @@ impl Session {
         Self { id, sequences: Mutex::default(), room: Notify::new() }
     }
 
-    /// A number for a command. Waits until one is free.
+    /// Allocates a sequence number, waiting while the window is full.
     pub(crate) async fn number(&self) -> SequenceGuard<'_> {
         loop {
             let freed = self.room.notified();
@@ -38,7 +40,7 @@ impl Session {
         }
     }
 
-    /// All commands below this number are finished or abandoned, so the replicas can forget their answers.
+    /// Returns the number below which all commands are finished or abandoned, so that the replicas can drop their cached responses.
     pub(crate) fn acknowledged(&self) -> u64 {
         lock(&self.sequences).lowest_outstanding()
     }

@@ -1,34 +1,34 @@
-//! The protocol between clients and members over TCP, byte by byte.
+//! The wire format of the TCP protocol between clients and members.
 //!
 //! ```text
 //! client  8 bytes "qrclnt01", the version in it; u8 length and name of the cluster
 //! member  u8 0: welcome;  or u8 1, u16 length and the reason of the refusal
 //!
-//! or, with or without a secret, and if need be without the cluster's name:
+//! or, with or without a secret, and optionally with an empty cluster name:
 //! client  8 bytes "qrclnt02"; u8 length and name of the cluster; 16 random bytes
 //! member  u8 2, 16 random bytes;  or a refusal
 //! client  u8 0: it has no secret;  or u8 1, HMAC-SHA256 with its secret over both messages
 //! member  u8 0: welcome, and if the client has proven a secret, the member's own HMAC;  or a refusal
 //!
-//! or, for another group than 0, the same after:
+//! or, for a group other than 0, the same exchange after this first message:
 //! client  8 bytes "qrclnt03"; u8 length and name of the cluster; u32 group; 16 random bytes
 //!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
-//!   u64  number: a reply bears its request's
+//!   u64  request number, which the reply repeats
 //!   u8   kind, and by kind:
-//!     1  request in a session   the session's part (see SessionOp), then the command
-//!     2  question               u8 level (1 linearizable, 2 lease, 3 at least, 4 stale), u64 index or milliseconds,
-//!                               then the question
-//!     4  admin call             see AdminCall; the answer is as to a question
+//!     1  request in a session   the session header (see SessionOp), then the command
+//!     2  query                  u8 level (1 linearizable, 2 lease, 3 at least, 4 stale), u64 index or milliseconds,
+//!                               then the query
+//!     4  admin call             see AdminCall; the reply has the same format as for a query
 //!     3  reply                  u8 1 and u64 leader, or u8 0; then
 //!                               u8 1 opened      u64 index of entry, u64 session index, u32 session offset
-//!                               u8 2 answered    u64 index of entry, then the answer
-//!                               u8 3 carried out u64 index of entry
+//!                               u8 2 response    u64 index of entry, then the response
+//!                               u8 3 applied     u64 index of entry; the response is not available
 //!                               u8 4 closed      u64 index of entry
-//!                               u8 5 answer to a question
-//!                               u8 6 error       u8 which, u64, u64, then its text; of a missing leader, why there is none
-//!     5  piece of a backup      its bytes; from a member before the reply, from a client after it, then ended by an empty one
+//!                               u8 5 query result
+//!                               u8 6 error       u8 code, u64, u64, then its text; for `NoLeader`, why there is no leader
+//!     5  chunk of a backup      its bytes; from a member before the reply; from a client after the reply, ended by an empty chunk
 //! ```
 //!
 //! All numbers are little-endian. A length is checked before anything is allocated for it.
@@ -42,30 +42,33 @@ use node::{ReadLevel, SessionAnswer};
 use crate::admin::call::AdminCall;
 use crate::endpoint::{Reply, Request};
 
+/// Magic of the handshake without authentication.
 pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
+/// Magic of the challenge-response handshake.
 pub(crate) const PROVING_MAGIC: &[u8; 8] = b"qrclnt02";
+/// Magic of the challenge-response handshake with a group ID.
 pub(crate) const GROUP_MAGIC: &[u8; 8] = b"qrclnt03";
-/// What a client names that only asks which groups there are.
+/// The group ID of a connection that only lists the groups.
 pub(crate) const NO_GROUP: GroupId = GroupId(u32::MAX);
 pub(crate) const WELCOME: u8 = 0;
 pub(crate) const REFUSED: u8 = 1;
 pub(crate) const CHALLENGE: u8 = 2;
-/// The client's answer to a challenge holds a proof.
+/// Tag of a challenge response that contains a proof.
 pub(crate) const PROOF: u8 = 1;
 pub(crate) const NONCE_BYTES: usize = 16;
-/// The length and the checksum before a frame's contents.
+/// Size of a frame header: length and checksum.
 pub(crate) const HEADER_BYTES: usize = 8;
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// The most bytes of a backup in one frame.
+/// Maximum number of backup bytes in a frame.
 pub(crate) const PIECE_BYTES_MAX: usize = 64 << 10;
-/// The kind of a frame with a piece of a backup.
+/// Frame kind of a backup chunk.
 const PIECE: u8 = 5;
-/// The number before a frame's kind.
+/// Size of the request number, which precedes the frame kind.
 const NUMBER_BYTES: usize = 8;
-/// The most bytes in a frame besides a command, a query or an answer.
+/// Upper bound of the bytes in a frame besides the command, query or response.
 pub(crate) const OVERHEAD_BYTES: usize = 64;
 
-/// The bytes are invalid, so the connection is closed.
+/// A decoding error. The connection is closed after such an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WireError(pub(crate) &'static str);
 
@@ -75,7 +78,7 @@ impl From<TryGetError> for WireError {
     }
 }
 
-/// What a client sends.
+/// A message from a client: a request or an admin call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Call {
     Request(Request),
@@ -88,13 +91,13 @@ impl From<Request> for Call {
     }
 }
 
-/// A reply, and the leader that the member knows.
+/// The leader that the member knows, and the result of a call.
 pub(crate) type Answered = (Option<NodeId>, Result<Reply, Error>);
 
-/// The longest reason for a missing leader that is sent. With it a refusal is still a small frame.
+/// Maximum length in bytes of the explanation of a missing leader. The limit keeps a `NoLeader` reply small.
 const REASON_BYTES_MAX: usize = 192;
 
-/// The length and the checksum from a frame's header.
+/// Decodes length and checksum from a frame header.
 pub(crate) fn header(mut bytes: &[u8]) -> Result<(usize, u32), WireError> {
     Ok((bytes.try_get_u32_le()? as usize, bytes.try_get_u32_le()?))
 }
@@ -161,7 +164,7 @@ pub(crate) fn decode_call(mut from: Bytes) -> Result<(u64, Call), WireError> {
     Ok((number, Call::Request(request)))
 }
 
-/// A reply as a frame. If there is no leader, `reason` says why.
+/// Encodes a reply as a frame. `reason` is appended to a `NoLeader` error.
 pub(crate) fn encode_reply(number: u64, (leader, reply): &Answered, reason: &str) -> Bytes {
     frame(number, 3, |out| {
         out.put_u8(u8::from(leader.is_some()));
@@ -198,7 +201,7 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &Answered, reason: &str
     })
 }
 
-/// Reads a reply from a frame's contents, with the reason for a missing leader, if the member gave one.
+/// Decodes a reply from a frame's contents. Returns the request number, the reply, and the explanation of a missing leader, if any.
 pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, Answered, Option<String>), WireError> {
     let number = from.try_get_u64_le()?;
     if from.try_get_u8()? != 3 {
@@ -226,12 +229,12 @@ pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, Answered, Option<Str
     Ok((number, (leader, reply), reason))
 }
 
-/// A piece of a backup, as a frame.
+/// Encodes a backup chunk as a frame.
 pub(crate) fn encode_piece(number: u64, piece: &[u8]) -> Bytes {
     frame(number, PIECE, |out| out.put_slice(piece))
 }
 
-/// The piece of a backup in a frame's contents, if they are one.
+/// Returns the backup chunk in a frame's contents, or `None` for another kind of frame.
 pub(crate) fn decode_piece(contents: &Bytes) -> Option<Bytes> {
     (contents.get(NUMBER_BYTES) == Some(&PIECE)).then(|| contents.slice(NUMBER_BYTES + 1..))
 }
@@ -245,7 +248,7 @@ fn get_session(from: &mut Bytes) -> Result<SessionId, WireError> {
     Ok(SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? })
 }
 
-/// The reason when a member does not know the outcome of a request.
+/// The `reason` of an `OutcomeUnknown` that was received from a member.
 const UNKNOWN_THERE: &str = "the member that was asked does not know the outcome";
 
 fn put_error(error: &Error, out: &mut BytesMut) {
@@ -260,7 +263,7 @@ fn put_error(error: &Error, out: &mut BytesMut) {
         Error::StorageFull => (6, 0, 0, ""),
         Error::Stopped { cause } => (7, 0, 0, &**cause),
         Error::SessionExpired { session } => (8, session.index.0, u64::from(session.offset), ""),
-        // An error that this version cannot encode says nothing about the outcome.
+        // An error that this version cannot encode is sent as `OutcomeUnknown`.
         _ => (5, 0, 0, ""),
     };
     out.put_u8(which);
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reply_comes_back() {
+    fn reply_round_trips() {
         for reply in samples() {
             for leader in [None, Some(NodeId(4))] {
                 let answered = (leader, reply.clone());
@@ -330,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn every_request_comes_back() {
+    fn request_round_trips() {
         let session = SessionId { index: Index(7), offset: 3 };
         let op = SessionOp::Command { session, sequence: 2, acknowledged: 1 };
         let lag = ReadLevel::Stale { max_lag: Duration::from_millis(1500) };
@@ -345,7 +348,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(kind in 0..9_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..9_u8, noise: Vec<u8>) {
             let mut bytes = vec![0; 8];
             bytes.push(kind);
             bytes.extend(noise);

@@ -1,4 +1,4 @@
-//! Backups on their way from a member to an operator, and to a node that begins with one.
+//! The admin client's side of streaming a backup from a member, and of uploading a backup to a node that restores it.
 
 #[cfg(test)]
 mod tests;
@@ -25,15 +25,15 @@ use crate::remote::Remote;
 use crate::server::{Held, Outgoing};
 use crate::wire::{self, Answered, Call, OVERHEAD_BYTES, PIECE_BYTES_MAX};
 
-/// The most pieces of one backup that wait to be sent.
+/// Maximum number of queued chunks per backup.
 const PIECES_MAX: usize = 4;
-/// The number of the only request on a connection.
+/// Request number on a backup connection, which carries only 1 request.
 const NUMBER: u64 = 1;
-/// The most bytes of a member's answer, which holds a reason at most.
+/// Maximum size in bytes of a member's reply, which holds at most an error message.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// A member that has nothing to send yet, because it still takes the snapshot or restores, sends an empty piece this often.
+/// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
 pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(5);
-/// A member that has sent nothing for this long hangs.
+/// Time without any frame after which a member counts as hung.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const SILENT: &str = "has sent nothing for 30 s";
 const CLOSED: &str = "closed the connection";
@@ -41,7 +41,7 @@ const RESTORE_UNKNOWN: &str =
     "the connection broke before the node said whether it has begun with the backup; look at its log";
 const RESTORE_SILENT: &str = "the node was sent the whole backup, and has been silent for 30 s: it hangs; look at its log, and start it again";
 
-/// Sends a node's backup in pieces. The answer that follows says whether it is whole.
+/// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the backup is complete.
 pub(crate) async fn send_backup<S: Queryable, D>(
     node: &Node<S, D>,
     is_local: bool,
@@ -53,6 +53,7 @@ pub(crate) async fn send_backup<S: Queryable, D>(
     join(backup, send_pieces(from, number, replies)).await.0.map(drop)
 }
 
+/// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.
 async fn send_pieces(mut from: DuplexStream, number: u64, replies: &mpsc::Sender<Outgoing>) {
     let (room, mut piece) = (Arc::new(Semaphore::new(PIECES_MAX)), vec![0; PIECE_BYTES_MAX]);
     loop {
@@ -69,20 +70,21 @@ async fn send_pieces(mut from: DuplexStream, number: u64, replies: &mpsc::Sender
     }
 }
 
-/// A connection for one backup.
+/// A dedicated connection for a backup or a restore.
 struct Exchange<'a> {
     address: &'a str,
     reader: Reader,
     writer: Writer,
 }
 
-/// What a member sends during a backup.
+/// A frame that a member sends during a backup or a restore.
 enum Sent {
     Piece(Bytes),
     Answer(Answered),
 }
 
 impl<'a> Exchange<'a> {
+    /// Connects and sends `call`.
     async fn begin(address: &'a str, remote: &Remote, call: AdminCall) -> Result<Self, Error> {
         let (reader, writer) = remote.dial().await?.into_split();
         let mut exchange = Self { address, reader, writer };
@@ -100,7 +102,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// The next bytes of a backup, or the answer; or what the member did instead.
+/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `SILENT`.
 async fn next(reader: &mut Reader) -> Result<Sent, &'static str> {
     loop {
         match timeout(SILENCE_MAX, read(reader)).await {
@@ -111,7 +113,7 @@ async fn next(reader: &mut Reader) -> Result<Sent, &'static str> {
     }
 }
 
-/// `None` if the connection broke.
+/// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
 async fn read(reader: &mut Reader) -> Option<Sent> {
     let contents = read_frame(reader, ANSWER_BYTES_MAX.max(PIECE_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
     match wire::decode_piece(&contents) {
@@ -121,20 +123,20 @@ async fn read(reader: &mut Reader) -> Option<Sent> {
 }
 
 impl AdminClient {
-    /// Writes a backup of the cluster's state, as [`Node::backup`](node::Node::backup), from the first member that answers. A slow `to`
-    /// slows down nothing else, and little of the backup is in memory at a time.
+    /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup), from the first member that responds. The
+    /// backup is streamed, so it needs little memory, and a slow writer slows down nothing else.
     ///
-    /// Every byte is checked on its way. If this ends with an error, `to` holds no whole backup, and a restore detects that. A file is
-    /// still to be synced once this returns.
+    /// The backup is verified as it arrives. After an error `to` holds an incomplete backup, which a restore detects. If `to` is a file,
+    /// the caller must sync it.
     ///
     /// # Errors
-    /// As there; [`Error::Refused`] if this client may not administer, or if the connection broke.
+    /// The errors of [`Node::backup`](node::Node::backup); [`Error::Refused`] if this client may not administer, or if the connection broke.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         self.backup_with(to, false, |_| ()).await
     }
 
-    /// Like [`backup`](Self::backup). With `is_local` as [`Node::backup_local`](node::Node::backup_local), which needs no leader. Tells
-    /// `described` what the backup says of itself as soon as it begins; the checksum is still 0.
+    /// Writes a backup like [`backup`](Self::backup). If `is_local` is set, uses [`Node::backup_local`](node::Node::backup_local), which needs
+    /// no leader. Calls `described` with the backup's metadata as soon as the header has arrived; the checksum is still 0 then.
     ///
     /// # Errors
     /// As for [`backup`](Self::backup).
@@ -172,11 +174,11 @@ impl AdminClient {
         Err(last)
     }
 
-    /// Whether the node waits for a backup with a [`RestoreListener`](crate::RestoreListener). `false` if it runs as a member. This client
-    /// must know that node alone. Before several nodes begin with a backup, ask each of them.
+    /// Returns whether the node waits for a backup on a [`RestoreListener`](crate::RestoreListener); `false` if the node runs as a member.
+    /// This client must have only that node's address. Before restoring several nodes, check each of them.
     ///
     /// # Errors
-    /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node does not answer.
+    /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node does not respond.
     pub async fn awaits_backup(&self) -> Result<bool, Error> {
         let (address, remote) = self.only_node()?;
         let mut exchange = Exchange::begin(address, remote, AdminCall::AwaitsBackup).await?;
@@ -188,23 +190,23 @@ impl AdminClient {
         }
     }
 
-    /// Sends a backup to a node that waits for one with a [`RestoreListener`](crate::RestoreListener). Returns once its log has begun with
-    /// it. This client must know that node alone: each initial member of a new cluster gets the backup by itself.
+    /// Uploads a backup to a node that waits on a [`RestoreListener`](crate::RestoreListener). Returns once the node has initialized its log
+    /// from the backup. This client must have only that node's address: each initial member of a new cluster is restored separately.
     ///
     /// # Errors
-    /// [`Error::Refused`] with what is wrong, and [`Error::OutcomeUnknown`] if the node has not said whether it has begun. A node that hangs
-    /// is given up after 30 s.
+    /// [`Error::Refused`] with the cause, or [`Error::OutcomeUnknown`] if the node has not reported the result. The call times out after 30 s
+    /// without a frame from the node.
     pub async fn restore(&self, mut backup: impl AsyncRead + Unpin + Send) -> Result<(), Error> {
         let (address, remote) = self.only_node()?;
         let Exchange { mut reader, mut writer, .. } =
             Exchange::begin(address, remote, AdminCall::Restore).await?;
-        // It may be busy with another backup for long, and says so.
+        // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
             Ok(Sent::Answer((_, begins))) => begins?,
             Ok(Sent::Piece(_)) => return Err(Error::unreachable(address, "its answer is invalid")),
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
-        // Set before the last piece is sent: from then on the node may begin, whatever becomes of the connection.
+        // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
         let mut may_be_whole = false;
         let sending = async {
             let mut piece = vec![0; PIECE_BYTES_MAX];
@@ -215,7 +217,7 @@ impl AdminClient {
                 };
                 let frame = wire::encode_piece(NUMBER, &piece[..len]);
                 may_be_whole = len == 0;
-                // If this fails, the node may have said why.
+                // After a failed write, the node's reply may hold the reason.
                 let is_sent = write_flushed(&mut writer, &frame).await.is_ok();
                 if !is_sent || len == 0 {
                     return Ok(());
@@ -223,7 +225,7 @@ impl AdminClient {
             }
         };
         let mut answer = pin!(next(&mut reader));
-        // A refusal may come before the end.
+        // A refusal may arrive before the upload is complete.
         let answer = tokio::select! {
             answer = &mut answer => answer,
             sent = sending => {
@@ -259,7 +261,7 @@ fn refused<T>(reason: String) -> Result<T, Error> {
 }
 
 impl Exchange<'_> {
-    /// Writes the backup, and checks it meanwhile.
+    /// Writes the incoming chunks to `to`, and verifies the backup concurrently.
     async fn receive(
         mut self,
         first: Bytes,
@@ -273,7 +275,7 @@ impl Exchange<'_> {
                 if let Err(error) = to.write_all(&piece).await {
                     return refused(format!("the backup cannot be written after {bytes} bytes: {error}"));
                 }
-                // If the reader has found a fault, it has ended.
+                // This write fails only if the verifier has stopped at a fault, which is reported below.
                 let _ = copy.write_all(&piece).await;
                 bytes += piece.len() as u64;
                 piece = match self.next().await {

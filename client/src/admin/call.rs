@@ -1,4 +1,4 @@
-//! [`AdminCall`]: what operators ask of a member, and its encoding.
+//! [`AdminCall`]: administrative requests and their encoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Error, Membership, NodeId, Queryable};
@@ -8,7 +8,7 @@ use crate::access::Permission;
 use crate::admin::status;
 use crate::wire::WireError;
 
-/// What an operator asks of a member. The kinds are numbered on the wire: see `decode`.
+/// An administrative request to a member. `decode` lists the wire number of each variant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum AdminCall {
     Status,
@@ -32,15 +32,15 @@ pub(crate) enum AdminCall {
         to: Option<NodeId>,
     },
     TakeSnapshot,
-    /// The member sends the backup in pieces before its answer.
+    /// Requests a backup. The member sends the chunks before its reply.
     Backup {
         is_local: bool,
     },
-    /// The client sends a backup in pieces after the answer, and gets a second one.
+    /// Starts a restore. After the first reply the client sends the chunks of a backup, and then gets a second reply.
     Restore,
     /// Asks whether the node waits for a backup.
     AwaitsBackup,
-    /// Asks for the groups of a host, on a connection that names none.
+    /// Lists the groups of a host. Valid only on a connection to `NO_GROUP`.
     Groups,
 }
 
@@ -49,7 +49,7 @@ const RUNS: &str =
 const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names none";
 
 impl AdminCall {
-    /// What a client must be allowed to do.
+    /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
         match self {
             Self::Status | Self::Members | Self::Groups => Permission::Read,
@@ -57,7 +57,7 @@ impl AdminCall {
         }
     }
 
-    /// The address that it names, or none.
+    /// Returns the address in this call, or an empty string.
     pub(crate) fn address(&self) -> &str {
         match self {
             Self::AddLearner { address, .. } | Self::SetAddress { address, .. } => address,
@@ -65,7 +65,7 @@ impl AdminCall {
         }
     }
 
-    /// Whether it changes nothing, so that it may be retried.
+    /// Returns whether this call is read-only, and therefore safe to retry.
     pub(crate) const fn only_reads(&self) -> bool {
         matches!(self, Self::Status | Self::Members | Self::Groups)
     }
@@ -117,7 +117,7 @@ impl AdminCall {
         })
     }
 
-    /// Carries it out on this node, which asks the leader if it has to.
+    /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
     pub(crate) async fn carry_out<S: Queryable, D>(
         self,
         node: &Node<S, D>,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn every_call_comes_back() {
+    fn admin_call_round_trips() {
         let (node, address) = (NodeId(7), || "node-7.example:7000".to_owned());
         for call in [
             AdminCall::Status,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_longer_than_any_is_refused() {
+    fn decode_oversized_address_fails() {
         let address = "x".repeat(Membership::ADDRESS_BYTES_MAX + 1);
         let call = AdminCall::SetAddress { node: NodeId(1), address };
         assert!(AdminCall::decode(form(&call)).is_err());
@@ -188,7 +188,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(kind in 0..16_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..16_u8, noise: Vec<u8>) {
             let _ = AdminCall::decode([&[kind], &noise[..]].concat().into());
         }
     }

@@ -1,4 +1,4 @@
-//! [`GroupStatus`]: a line in the list of a host's groups, and its byte form.
+//! [`GroupStatus`]: an entry in the list of a host's groups, and its encoding.
 //!
 //! ```text
 //! list of groups   u32 group   text role, empty if none   u8 0, or u8 1 and u64 leader   u64 term   u64 applied   u8 has stopped
@@ -11,25 +11,26 @@ use node::Status;
 use crate::admin::status::{ROLES, get_list, get_option, get_text, put_list, put_option, put_text};
 use crate::wire::WireError;
 
-/// What a host says of one of its groups. See [`AdminClient::groups`](crate::AdminClient::groups).
+/// Summary of a group's replica on a host. Returned by [`AdminClient::groups`](crate::AdminClient::groups).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct GroupStatus {
-    /// The group.
+    /// The ID of the group.
     pub group: GroupId,
-    /// The role of the host's replica. `None` if the group has a log there, but the listener does not serve it: then nothing else is known.
+    /// The role of the replica. `None` if the host has a log for the group but the listener does not serve it; the fields below are then unset.
     pub role: Option<Role>,
     /// The leader, as far as the replica knows.
     pub leader: Option<NodeId>,
-    /// The round of the replica's generation.
+    /// The term: the round of the replica's generation.
     pub term: u64,
-    /// The last entry that it has applied.
+    /// The index of the last applied entry.
     pub applied: Index,
-    /// Whether it has stopped. Its [`Status`] says why.
+    /// Whether the replica has stopped. Its [`Status`] has the cause.
     pub has_stopped: bool,
 }
 
 impl GroupStatus {
+    /// Returns the status of a group that has a log on the host but is not served.
     pub(crate) const fn unserved(group: GroupId) -> Self {
         Self { group, role: None, leader: None, term: 0, applied: Index::ZERO, has_stopped: false }
     }
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_comes_back_and_no_part_of_it_passes_for_one() {
+    fn group_list_round_trips_and_truncation_fails() {
         let bytes = encode(&samples());
         assert_eq!(decode(bytes.clone()), Ok(samples()));
         assert!((0..bytes.len()).all(|len| decode(bytes.slice(..len)).is_err()));
@@ -95,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(at: prop::sample::Index, byte: u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(at: prop::sample::Index, byte: u8, noise: Vec<u8>) {
             let mut bytes = encode(&samples()).to_vec();
             *at.get_mut(&mut bytes) = byte;
             let _ = decode(bytes.into());

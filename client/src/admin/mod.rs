@@ -23,8 +23,9 @@ use crate::wire::{Call, NO_GROUP, WireError};
 
 /// Administers a cluster, whatever service it runs, through the [`ClientListener`](crate::ClientListener)s of its members.
 ///
-/// Each change ends with an answer that says whether it happened, after the members' `change_deadline` at the latest. Any member can be asked:
-/// it passes the request on to the leader. What this client may do is decided by its secret: see [`ClientAccess`](crate::ClientAccess).
+/// Each change returns a result that states whether the change happened, at the latest after the members' `membership_timeout`. Any member
+/// accepts a request and forwards it to the leader. The client's credentials determine its permission: see
+/// [`ClientAccess`](crate::ClientAccess).
 ///
 /// ```no_run
 /// use quorate_client::{AdminClient, Secret};
@@ -42,16 +43,16 @@ pub struct AdminClient {
 }
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// A member that has not sent its status by then is hung.
+/// Timeout of a call that a member serves from its local state.
 const STATUS_MAX: Duration = Duration::from_secs(5);
-/// A member that has not read by then is hung, too. A change takes as long as the members let it.
+/// Timeout of other read-only calls. A change has no client-side timeout, because the members enforce their own.
 const READ_MAX: Duration = Duration::from_secs(30);
 const NO_ANSWER: &str = "the member that was asked has not answered; look at the members";
 const INVALID_ANSWER: &str = "the member's answer is invalid; look at the members";
 
 impl AdminClient {
-    /// Administers the cluster of this name through the client listeners at these addresses (`host:port`), with a secret if the members
-    /// ask for one. If the name is empty, it is not compared.
+    /// Creates a client for the client listeners at `addresses` (`host:port`), with a secret if the members require it. An empty `cluster`
+    /// matches any cluster name.
     pub fn remote(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -61,7 +62,7 @@ impl AdminClient {
         Self::with_credentials(cluster, addresses, credentials)
     }
 
-    /// Like [`remote`](Self::remote), with a secret, with TLS, or with both.
+    /// Creates a client like [`remote`](Self::remote), with a secret, with TLS, or with both.
     pub fn with_credentials(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -76,7 +77,7 @@ impl AdminClient {
         Self { members: addresses.into_iter().map(Into::into).map(member).collect() }
     }
 
-    /// Administers another group of the same hosts. Without this it is group 0.
+    /// Returns a client for another group on the same hosts. The default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
         let group = group.into();
@@ -89,7 +90,7 @@ impl AdminClient {
         }
     }
 
-    /// The status of each member, by its address, in the order in which they were given.
+    /// Returns the address and the status of each member, in the order of the configured addresses.
     pub async fn statuses(&self) -> Vec<(&str, Result<Status, Error>)> {
         let statuses = self.members.iter().map(async |(address, remote)| {
             (address.as_str(), ask_briefly((address, remote), &AdminCall::Status, status::decode).await)
@@ -97,7 +98,7 @@ impl AdminClient {
         join_all(statuses).await
     }
 
-    /// The [cluster ID](node::Node::cluster_id) of each member, by its address, in the order in which they were given.
+    /// Returns the address and the [cluster ID](node::Node::cluster_id) of each member, in the order of the configured addresses.
     pub async fn cluster_ids(&self) -> Vec<(&str, Result<Option<ClusterId>, Error>)> {
         let ids = self.members.iter().map(async |(address, remote)| {
             (
@@ -108,7 +109,8 @@ impl AdminClient {
         join_all(ids).await
     }
 
-    /// The groups of each host in ascending order, by its address, in the order in which they were given. A single node has group 0.
+    /// Returns the address and the groups of each host, in the order of the configured addresses. Groups are sorted by ID. A standalone node
+    /// has only group 0.
     pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
         let lists = self.members.iter().map(async |(address, remote)| {
             let host = remote.in_group(NO_GROUP);
@@ -117,7 +119,7 @@ impl AdminClient {
         join_all(lists).await
     }
 
-    /// The members, as the leader knows them now.
+    /// Returns the leader's current membership.
     ///
     /// # Errors
     /// As for [`Node::members`](node::Node::members).
@@ -126,10 +128,10 @@ impl AdminClient {
         Membership::decode(&answer).map_err(|_| invalid(WireError("no valid membership")))
     }
 
-    /// As [`Node::add_learner`](node::Node::add_learner).
+    /// Adds a learner. See [`Node::add_learner`](node::Node::add_learner).
     ///
     /// # Errors
-    /// As there; also [`Error::Refused`] if this client may not administer.
+    /// The errors of [`Node::add_learner`](node::Node::add_learner); [`Error::Refused`] if this client may not administer.
     pub async fn add_learner(
         &self,
         node: impl Into<NodeId>,
@@ -138,7 +140,7 @@ impl AdminClient {
         self.change(AdminCall::AddLearner { node: node.into(), address: address.into() }).await
     }
 
-    /// As [`Node::promote`](node::Node::promote).
+    /// Promotes a learner to voter. See [`Node::promote`](node::Node::promote).
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -146,7 +148,7 @@ impl AdminClient {
         self.change(AdminCall::Promote { node: node.into() }).await
     }
 
-    /// As [`Node::remove`](node::Node::remove).
+    /// Removes a member. See [`Node::remove`](node::Node::remove).
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -154,7 +156,7 @@ impl AdminClient {
         self.change(AdminCall::Remove { node: node.into(), forced: false }).await
     }
 
-    /// As [`Node::force_remove`](node::Node::force_remove).
+    /// Forces the removal of a member. See [`Node::force_remove`](node::Node::force_remove).
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -162,7 +164,7 @@ impl AdminClient {
         self.change(AdminCall::Remove { node: node.into(), forced: true }).await
     }
 
-    /// As [`Node::set_address`](node::Node::set_address).
+    /// Changes the peer address of a member. See [`Node::set_address`](node::Node::set_address).
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -174,7 +176,7 @@ impl AdminClient {
         self.change(AdminCall::SetAddress { node: node.into(), address: address.into() }).await
     }
 
-    /// As [`Node::transfer_leadership`](node::Node::transfer_leadership).
+    /// Transfers leadership. See [`Node::transfer_leadership`](node::Node::transfer_leadership).
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -182,11 +184,10 @@ impl AdminClient {
         self.change(AdminCall::TransferLeadership { to }).await
     }
 
-    /// Takes a snapshot on the first member that answers, as [`Node::take_snapshot`](node::Node::take_snapshot). Returns the last entry
-    /// that it covers.
+    /// Takes a snapshot on the first member that responds. Returns the index of the last entry in the snapshot.
     ///
     /// # Errors
-    /// As there; also [`Error::Refused`] if this client may not administer.
+    /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this client may not administer.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         let mut answer = self.ask(AdminCall::TakeSnapshot).await?;
         answer.try_get_u64_le().map(Index).map_err(|error| invalid(error.into()))
@@ -196,8 +197,7 @@ impl AdminClient {
         self.ask(call).await.map(drop)
     }
 
-    /// Asks one member after the other until one answers. A change is sent to another member only if the last one has certainly not
-    /// received it.
+    /// Tries the members in order until a member responds. A change is retried on the next member only if it certainly had no effect.
     async fn ask(&self, call: AdminCall) -> Result<Bytes, Error> {
         if call.address().len() > Membership::ADDRESS_BYTES_MAX {
             let reason = format!("an address has at most {} bytes", Membership::ADDRESS_BYTES_MAX);
@@ -212,10 +212,10 @@ impl AdminClient {
                 ask(remote, &call).await
             };
             match answer {
-                // That a member has no leader says more than that the next one is out of reach.
+                // Keep an earlier `NoLeader`, which is more informative than an unreachable member.
                 Err(error)
                     if error.is_unreachable() && matches!(last, Error::NoLeader { removed: None, .. }) => {}
-                // Another member may reach the leader. It gets a change only if no leader can have got it already.
+                // Another member may reach the leader. With these errors no leader can have received the change.
                 Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })) => last = error,
                 Err(error) if call.only_reads() && error.may_have_happened() => last = error,
                 answer => return answer,
@@ -232,7 +232,7 @@ async fn ask(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
     }
 }
 
-/// Asks a member for what it knows by itself.
+/// Sends a call that the member serves from its local state, and decodes the result.
 async fn ask_briefly<T>(
     (address, remote): (&str, &Remote),
     call: &AdminCall,

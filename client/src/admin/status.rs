@@ -1,12 +1,12 @@
-//! The byte form of a [`Status`].
+//! The wire encoding of a [`Status`].
 //!
 //! All numbers are little-endian; a text is its length as u32 and UTF-8; a list is its length as u32 and its items.
 //!
 //! ```text
 //! u64 node   text engine   text role   u64 round, u64 node of the generation   u8 0, or u8 1 and u64 leader
-//! u64 last   u64 commit   u64 applied   u64 snapshot   u32 length and byte form of the membership
+//! u64 last   u64 commit   u64 applied   u64 snapshot   u32 length and encoding of the membership
 //! list of peers        u64 peer   u64 matched   u64 next   u64 bytes in flight   u8 needs a snapshot
-//! list of connections  u64 peer   text address   text reach   u8 inbound   u8 0, or u8 1, u8 kind and text reason of the refusal
+//! list of connections  u64 peer   text address   text state   u8 inbound   u8 0, or u8 1, u8 kind and text reason of the refusal
 //! list of refused disks  u64 node   u128 known   u128 found
 //! u8 0, or u8 1, u64 entry of the removal and u64 node that reported it, or 0
 //! list of warnings     text
@@ -34,7 +34,7 @@ const REACHES: [(ConnectionState, &str); 3] = [
     (ConnectionState::Open, "open"),
     (ConnectionState::Closed, "closed"),
 ];
-/// Their position is their number on the wire. New ones are added at the end.
+/// Refusal kinds, indexed by their wire number. Append new kinds at the end.
 const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::Other,
     PeerRefusalKind::Version,
@@ -169,11 +169,11 @@ fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
     })
 }
 
-/// The most engines whose names are remembered. Names live as long as the process, so a member must not be able to fill its memory.
+/// Maximum number of interned engine names. The names are leaked, so a member must not be able to exhaust the client's memory with them.
 const ENGINES_MAX: usize = 64;
 const ENGINE_BYTES_MAX: usize = 64;
 
-/// An engine's name, kept until the process exits, as [`EngineName`] demands.
+/// Interns an engine name, because [`EngineName`] requires a `&'static str`.
 fn engine_name(name: String) -> Result<&'static str, WireError> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut known = lock(&KNOWN);
@@ -214,7 +214,7 @@ pub(super) fn get_text(from: &mut Bytes) -> Result<String, WireError> {
     Ok(String::from_utf8_lossy(&get_bytes(from)?).into_owned())
 }
 
-/// The items are read one by one, so a false length allocates nothing.
+/// Decodes a list. Nothing is preallocated, so a forged length costs no memory.
 pub(super) fn get_list<T>(
     from: &mut Bytes,
     mut get: impl FnMut(&mut Bytes) -> Result<T, WireError>,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn every_status_comes_back_and_none_is_read_from_a_part() {
+    fn status_round_trips_and_truncation_fails() {
         let status = full();
         let id = Some(ClusterId([7; 16]));
         assert_eq!(decode_cluster_id(encode(&status, id)), Ok(id));
@@ -292,7 +292,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(at in 0..400_usize, byte: u8) {
+        fn decode_corrupted_byte_never_panics(at in 0..400_usize, byte: u8) {
             let mut form = encode(&full(), None).to_vec();
             let at = at % form.len();
             form[at] = byte;

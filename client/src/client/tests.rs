@@ -1,4 +1,4 @@
-//! A client, and members that answer as the test requires.
+//! Tests of `Client` against mock endpoints.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Queryable for Sum {
     }
 }
 
-/// Opens a single session, which has expired for every command. The first command learns that late.
+/// An endpoint that opens only 1 session and fails every command with `SessionExpired`. The first command fails after `FIRST_REPLY_DELAY`.
 #[derive(Default)]
 struct Forgetful {
     opened: AtomicU64,
@@ -67,7 +67,7 @@ impl Endpoint for Forgetful {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_whose_session_ended_does_not_wait_longer_than_its_deadline_for_another_to_open_one() {
+async fn expired_session_reopening_respects_deadline() {
     let member: Arc<dyn Endpoint> = Arc::new(Forgetful::default());
     let minute = Duration::from_secs(60);
     let options = ClientOptions { attempt_max: minute, session_idle_max: minute, ..ClientOptions::default() };
@@ -82,7 +82,7 @@ async fn a_command_whose_session_ended_does_not_wait_longer_than_its_deadline_fo
     assert!(second.await.unwrap().is_err());
 }
 
-/// A member so far away, which counts its sessions. Each expires as the client has asked.
+/// An endpoint with a fixed round-trip time. Records the expiry of each session, which follows the timeout that the client requested.
 struct Distant {
     round_trip: Duration,
     expiries: std::sync::Mutex<Vec<Instant>>,
@@ -109,7 +109,7 @@ impl Endpoint for Distant {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_timeout_below_a_round_trip_costs_one_more_session() {
+async fn session_timeout_below_round_trip_reopens_once() {
     for (idle_max_ms, round_trip_ms, sessions) in [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)] {
         let [session_idle_max, round_trip] = [idle_max_ms, round_trip_ms].map(Duration::from_millis);
         let member = Arc::new(Distant { round_trip, expiries: Vec::new().into() });
@@ -120,7 +120,7 @@ async fn a_session_timeout_below_a_round_trip_costs_one_more_session() {
     }
 }
 
-/// Opens a session slowly, and answers nothing else.
+/// An endpoint that opens a session after `OPENED_AFTER` and never replies to other requests.
 struct Slow;
 
 const OPENED_AFTER: Duration = Duration::from_secs(20);
@@ -146,7 +146,7 @@ fn slow() -> (Client<Sum>, ClientOptions) {
     (Client::new([(NodeId(1), member)], options), options)
 }
 
-/// The error of `ask`, which must end at its deadline and not later.
+/// Returns the error of `ask`, and asserts that `ask` ends by its deadline.
 async fn late<T>(options: ClientOptions, ask: impl Future<Output = Result<T, Error>>) -> Error {
     let asked = timeout(options.deadline + Duration::from_millis(10), ask).await;
     asked.expect("it ends at its deadline").err().expect("no member can have answered")
@@ -154,7 +154,7 @@ async fn late<T>(options: ClientOptions, ask: impl Future<Output = Result<T, Err
 
 /// Waiting for the session and closing it share one deadline.
 #[tokio::test(start_paused = true)]
-async fn closing_a_client_while_a_session_is_being_opened_ends_at_its_deadline() {
+async fn close_during_session_open_respects_deadline() {
     let (client, options) = slow();
     let other = client.clone();
     let opening = tokio::spawn(async move { other.execute(&1).await });
@@ -164,9 +164,9 @@ async fn closing_a_client_while_a_session_is_being_opened_ends_at_its_deadline()
     assert!(opening.await.unwrap().is_err());
 }
 
-/// A command that opens a session may be blocked for ever, if its task does not poll the future.
+/// A command that is opening the session holds the lock forever if its future is no longer polled.
 #[tokio::test(start_paused = true)]
-async fn a_command_ends_at_its_deadline_while_a_forgotten_one_opens_the_session() {
+async fn request_behind_unpolled_session_open_respects_deadline() {
     let (client, options) = slow();
     let mut opening = pin!(client.execute(&1));
     assert!(opening.as_mut().now_or_never().is_none());
@@ -176,7 +176,7 @@ async fn a_command_ends_at_its_deadline_while_a_forgotten_one_opens_the_session(
 }
 
 #[tokio::test]
-async fn a_wrong_address_is_reported_as_one_where_no_member_answers() {
+async fn wrong_address_is_reported_as_unreachable() {
     // Bound, but not listening.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -191,7 +191,7 @@ async fn a_wrong_address_is_reported_as_one_where_no_member_answers() {
 }
 
 #[tokio::test]
-async fn an_option_outside_of_its_range_is_refused_by_name() {
+async fn option_out_of_range_is_refused_by_name() {
     let member: Arc<dyn Endpoint> = Arc::new(Forgetful::default());
     let options = ClientOptions { attempt_max: Duration::ZERO, ..ClientOptions::default() };
     let refused = Client::<Sum>::new([(NodeId(1), member)], options).query(&()).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Client and member greet each other with TLS on both sides, on one, and with wrong certificates.
+//! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong certificates.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
 #[path = "../../../tests/authority.rs"]
@@ -24,7 +24,7 @@ fn client_tls(authority: &Authority) -> ClientTls {
     ClientTls::from_pem(&authority.pem()).unwrap()
 }
 
-/// The answer to a client that dials this host, and the permission that the member grants it.
+/// Runs a handshake in which the client dials `host`. Returns the client's result and the permission that the member grants.
 async fn greet_at(
     host: &str,
     access: &ClientAccess,
@@ -61,7 +61,7 @@ fn reports((told, admitted): (Result<(), String>, Option<Permission>), words: &s
 const WRITES: (Result<(), String>, Option<Permission>) = (Ok(()), Some(Permission::Write));
 
 #[tokio::test]
-async fn the_certificate_of_a_member_names_the_host_that_is_dialled() {
+async fn member_certificate_must_name_dialled_host() {
     let ours = Authority::default();
     let access = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1", "node-1.example"]));
     let credentials = ClientCredentials::from(client_tls(&ours));
@@ -83,7 +83,7 @@ async fn the_certificate_of_a_member_names_the_host_that_is_dialled() {
 }
 
 #[tokio::test]
-async fn a_peer_without_tls_gets_an_error_that_says_so() {
+async fn tls_on_one_side_only_fails_with_reason() {
     let ours = Authority::default();
     let demanding = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1"]));
     for without in [ClientCredentials::default(), ClientCredentials::default().of_operator()] {
@@ -93,7 +93,7 @@ async fn a_peer_without_tls_gets_an_error_that_says_so() {
 }
 
 #[tokio::test]
-async fn certificates_and_secrets_give_permissions() {
+async fn certificates_and_secrets_grant_permissions() {
     let (ours, operators) = (Authority::default(), Authority::default());
     let secret = |byte| credentials::Secret::new([byte; 32]).unwrap();
     let tls = listener_tls(&ours, &["127.0.0.1"]);
@@ -113,7 +113,7 @@ async fn certificates_and_secrets_give_permissions() {
         greet(&access, presenting(&Authority::default())).await,
         "it does not accept the client's certificate",
     );
-    // Beside a certificate, a secret counts as without.
+    // With a certificate and a secret, the higher permission applies.
     let access = access.secret(Permission::Write, secret(1));
     let both = |authority: &Authority| ClientCredentials::from(presenting(authority)).secret(secret(1));
     assert_eq!(greet(&access, both(&ours)).await, may(Permission::Write));
@@ -124,7 +124,7 @@ async fn certificates_and_secrets_give_permissions() {
 }
 
 #[tokio::test]
-async fn replaced_certificates_serve_new_connections() {
+async fn reloaded_certificates_apply_to_new_connections() {
     let (old, new) = (Authority::default(), Authority::default());
     let folder = std::env::temp_dir().join(format!("quorate-client-tls-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
@@ -155,7 +155,7 @@ async fn replaced_certificates_serve_new_connections() {
 }
 
 #[tokio::test]
-async fn a_clone_that_was_kept_replaces_what_was_completed_later() {
+async fn reload_on_clone_updates_derived_settings() {
     let (ours, operators) = (Authority::default(), Authority::default());
     let folder = tempfile::tempdir().unwrap();
     let [certificate, key] = ["client.pem", "client-key.pem"].map(|name| folder.path().join(name));
@@ -180,7 +180,7 @@ async fn a_clone_that_was_kept_replaces_what_was_completed_later() {
 }
 
 #[tokio::test]
-async fn what_is_added_to_one_clone_is_not_in_the_others() {
+async fn addition_to_clone_does_not_affect_other_clones() {
     let (ours, operators) = (Authority::default(), Authority::default());
     let tls = listener_tls(&ours, &["127.0.0.1"]);
     let open = ClientAccess::default().tls(tls.clone());
@@ -195,7 +195,7 @@ async fn what_is_added_to_one_clone_is_not_in_the_others() {
 }
 
 #[tokio::test]
-async fn listeners_of_ones_own_are_encrypted_too() {
+async fn custom_listeners_can_use_tls() {
     let ours = Authority::default();
     let (tls, client) = (listener_tls(&ours, &["127.0.0.1"]), client_tls(&ours));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -219,7 +219,7 @@ async fn listeners_of_ones_own_are_encrypted_too() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_not_lost_with_what_the_client_still_sends() {
+async fn tls_alert_with_unread_input_is_not_lost() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (member, _) = listener.accept().await.unwrap();

@@ -1,4 +1,4 @@
-//! Clients that are slow to read, and requests that panic.
+//! Tests of slow readers and of panicking requests.
 
 use tokio::io::duplex;
 use tokio::join;
@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// Sends `first` and then an answer to a client that pauses in between. Returns what it gets.
+/// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after `pause`. Returns the received text.
 async fn received_after_a_pause(first: Held, pause: Duration) -> String {
     let (options, (replies, queue)) = (ClientListenerConfig::default(), mpsc::channel(2));
     replies.send((Bytes::from_static(b"first,"), first)).await.unwrap();
@@ -23,7 +23,7 @@ async fn received_after_a_pause(first: Held, pause: Duration) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_a_backup_may_pause_before_its_last_answer_too() {
+async fn slow_backup_reader_still_gets_final_reply() {
     let pause = ClientListenerConfig::default().frame_max * 2;
     let permit = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
     assert_eq!(received_after_a_pause(Held::Piece(permit), pause).await, "first,answer");
@@ -31,7 +31,7 @@ async fn who_takes_a_backup_may_pause_before_its_last_answer_too() {
 }
 
 #[test]
-fn a_change_that_panicked_may_have_happened() {
+fn panicked_write_has_unknown_outcome() {
     for only_reads in [false, true] {
         let (frame, _) = after_panic(7, only_reads);
         let (number, (_, reply), _) = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();

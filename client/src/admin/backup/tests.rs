@@ -1,4 +1,4 @@
-//! Backups and restores whose other end freezes, or breaks off at the worst moment.
+//! Tests of backups and restores whose peer hangs or disconnects.
 
 use credentials::Socket;
 use node::BackupError;
@@ -22,7 +22,7 @@ fn answer(outcome: Result<(), Error>) -> Bytes {
     wire::encode_reply(NUMBER, &(None, outcome.map(|()| Reply::Query(Bytes::new()))), "")
 }
 
-/// Greets the next operator.
+/// Accepts an admin client and completes the handshake.
 async fn greeted(member: &TcpListener) -> Socket {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
@@ -31,17 +31,17 @@ async fn greeted(member: &TcpListener) -> Socket {
     socket
 }
 
-/// Greets the next operator, and reads its call.
+/// Accepts an admin client, completes the handshake, and reads its first call.
 async fn called(member: &TcpListener) -> Socket {
     let mut socket = greeted(member).await;
     read_frame(&mut socket, PIECE_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
     socket
 }
 
-/// The system ends a connection whose other end does not read for that long.
+/// With `TCP_USER_TIMEOUT` set, the OS would close a connection whose peer does not read for 1 minute.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn either_end_may_pause_for_more_than_a_minute() {
+async fn backup_connection_has_keepalive_but_no_user_timeout() {
     let member = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [member.local_addr().unwrap().to_string()], None);
     let (dialled, accepted) = join!(admin.members[0].1.dial(), greeted(&member));
@@ -53,7 +53,7 @@ async fn either_end_may_pause_for_more_than_a_minute() {
 }
 
 #[tokio::test]
-async fn no_node_begins_with_a_backup_that_its_operator_believes_lost() {
+async fn restore_without_end_marker_fails() {
     let listener = RestoreListener::open(ANY, "trees", operators()).await.unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None);
     let mut read = Vec::new();
@@ -68,7 +68,7 @@ async fn no_node_begins_with_a_backup_that_its_operator_believes_lost() {
         let (address, remote) = &admin.members[0];
         let mut exchange = Exchange::begin(address, remote, AdminCall::Restore).await.unwrap();
         assert!(matches!(exchange.next().await, Ok(Sent::Answer((_, Ok(_))))));
-        // Every byte arrives, but not that nothing follows.
+        // All data arrives, but the empty chunk that marks the end does not.
         exchange.send(&wire::encode_piece(NUMBER, b"a backup")).await.unwrap();
         drop(exchange);
         admin.restore(&b"a backup"[..]).await.unwrap();
@@ -79,7 +79,7 @@ async fn no_node_begins_with_a_backup_that_its_operator_believes_lost() {
 }
 
 #[tokio::test]
-async fn the_outcome_is_unknown_only_if_the_node_may_have_begun() {
+async fn restore_disconnect_is_unknown_only_after_last_chunk() {
     let node = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [node.local_addr().unwrap().to_string()], None);
     for (frames, may_have_begun) in [(0, false), (2, true)] {
@@ -90,7 +90,7 @@ async fn the_outcome_is_unknown_only_if_the_node_may_have_begun() {
                 read_frame(&mut stream, PIECE_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
             }
         };
-        // More than the system buffers, if the node reads nothing.
+        // If the node reads nothing, the backup must exceed the socket buffers.
         let backup = if frames == 0 { vec![0; 64 << 20] } else { vec![0; 10] };
         let (restored, ()) = join!(admin.restore(&*backup), breaking);
         assert_eq!(restored.unwrap_err().may_have_happened(), may_have_begun);
@@ -98,13 +98,13 @@ async fn the_outcome_is_unknown_only_if_the_node_may_have_begun() {
 }
 
 #[tokio::test]
-async fn a_frozen_member_is_passed_over() {
+async fn backup_hung_member_is_skipped() {
     let members = [TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap()];
     let addresses = members.each_ref().map(|member| member.local_addr().unwrap().to_string());
     let admin = AdminClient::remote("", addresses, None);
     let answering = async {
         let _frozen = called(&members[0]).await;
-        // The operator waits for the first member now.
+        // The admin client is now waiting for the first member.
         tokio::time::pause();
         tokio::time::advance(SILENCE_MAX).await;
         tokio::time::resume();
@@ -116,10 +116,10 @@ async fn a_frozen_member_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_node_that_freezes_does_not_hold_its_operator() {
+async fn restore_hung_node_times_out() {
     let node = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [node.local_addr().unwrap().to_string()], None);
-    // It freezes before it is ready, with a part of the backup, and with all of it.
+    // The node hangs before it is ready, after a part of the backup, or after the whole backup.
     for (is_ready, frames, words) in [
         (false, 0, "it has sent nothing for 30 s"),
         (true, 1, "lacks a part of the backup: it hangs"),
@@ -138,7 +138,7 @@ async fn a_node_that_freezes_does_not_hold_its_operator() {
             tokio::time::resume();
             stream
         };
-        // If it reads only a part, more than the system buffers.
+        // If the node reads only a part, the backup must exceed the socket buffers.
         let backup = if frames == 1 { vec![0; 64 << 20] } else { vec![0; 10] };
         let (restored, _frozen) = join!(admin.restore(&*backup), freezing);
         let refused = restored.unwrap_err();
@@ -148,7 +148,7 @@ async fn a_node_that_freezes_does_not_hold_its_operator() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_busy_restoring_says_so() {
+async fn restore_slow_node_sends_heartbeats() {
     let listener = RestoreListener::open(ANY, "trees", operators()).await.unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None);
     let (begun, done, mut restores) = (Notify::new(), Notify::new(), 0);
@@ -172,7 +172,7 @@ async fn a_node_that_is_busy_restoring_says_so() {
         }
         done.notify_one();
     };
-    // The second one waits meanwhile.
+    // The second upload waits for the first.
     let (first, second) = (admin.restore(&b"one"[..]), admin.restore(&b"another"[..]));
     let ((), first, second, ()) = join!(restoring, first, second, passing);
     assert_eq!([&first, &second].map(Result::is_ok).iter().filter(|is_ok| **is_ok).count(), 1);
@@ -181,7 +181,7 @@ async fn a_node_that_is_busy_restoring_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_takes_its_snapshot_gives_signs_of_life() {
+async fn backup_slow_snapshot_sends_heartbeats() {
     let ((mut snapshot, from), (replies, mut sent)) = (duplex(10), mpsc::channel(1));
     let piece = async |sent: &mut mpsc::Receiver<Outgoing>| {
         let (frame, _) = sent.recv().await.unwrap();
