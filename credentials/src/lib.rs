@@ -1,11 +1,10 @@
-//! How the programs of a quorate cluster prove to each other that they belong to it: members on their own connections, clients and members on
-//! theirs.
+//! Authentication for a quorate cluster: between members, and between clients and members.
 //!
-//! * [`Secret`]: a secret that both sides know. Each sends a MAC over the first messages of both ([`Key::proof`]), which hold a fresh random
-//!   number each, so that no proof is of use on another connection. The secret itself is never sent, logged or shown.
-//! * `pem` and `tls`, with the feature `tls`: certificates and private keys, and TLS with them.
-//! * [`Socket`]: a connection, encrypted or not.
-//! * [`saved`]: text as editors and shells save it, with a byte order mark or in UTF-16. A secret or certificate is the same in each form.
+//! * [`Secret`]: a shared secret for mutual challenge-response authentication. Each side sends a MAC over both sides' first messages
+//!   ([`Key::proof`]). Each message holds a fresh nonce, so a proof cannot be replayed. The secret is never sent, logged or displayed.
+//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, and TLS configurations.
+//! * [`Socket`]: a TCP connection with or without TLS.
+//! * [`saved`]: decoding of text files with a byte order mark or in UTF-16. The text encoding of a secret or certificate does not matter.
 //!
 //! ```
 //! use quorate_credentials::{Secret, Side};

@@ -1,5 +1,5 @@
-//! Reads certificates and keys in PEM form, however an editor, a shell or a YAML file has changed it, or in DER form. An error says what
-//! the input is instead.
+//! A tolerant parser for certificates and private keys in PEM or DER format. Accepts PEM that an editor, a shell or a YAML file has
+//! reformatted. Errors state what the input holds instead.
 
 use std::borrow::Cow;
 
@@ -18,21 +18,21 @@ const GIVE_CERTIFICATE: &str = "give what begins with -----BEGIN CERTIFICATE----
 /// The remedy when a private key is expected.
 const GIVE_KEY: &str = "give what begins with -----BEGIN PRIVATE KEY-----, and has no password";
 
-/// A PEM section: the text between two marks.
+/// A PEM section: the text between a `BEGIN` line and its `END` line.
 struct Section<'a> {
     label: &'a str,
     body: &'a str,
 }
 
-/// The text of a file. Text around a section may have another encoding: tools write names there as they were entered.
+/// Decodes a file as text, lossily if needed: tools write names around a section in whatever encoding the names were entered.
 fn text(bytes: &[u8]) -> Cow<'_, str> {
     saved::text(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes))
 }
 
-/// The certificates in a file; `what` names them in the error.
+/// Parses all certificates in a file. `what` names the file in errors.
 ///
 /// # Errors
-/// If there is none, or one is invalid. The error says what the file holds instead.
+/// If the file holds no certificate or an invalid certificate. The error states what the file holds instead.
 pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, TransportError> {
     let unread = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
     let text = text(bytes);
@@ -61,10 +61,10 @@ pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'stat
     }))
 }
 
-/// The private key in a file; `what` names it in the error.
+/// Parses the private key in a file. `what` names the file in errors.
 ///
 /// # Errors
-/// If there is none, or it has a password. The error says what the file holds instead.
+/// If the file holds no key, or the key is encrypted. The error states what the file holds instead.
 pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, TransportError> {
     let unread = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
     let text = text(bytes);
@@ -92,7 +92,7 @@ pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, T
     }
 }
 
-/// Says what a file with the wrong content holds, and the remedy.
+/// Describes what a file with the wrong content holds, and the remedy.
 fn nature(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) -> String {
     if let Some(section) = sections.first() {
         return match section.label {
@@ -108,7 +108,7 @@ fn nature(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) ->
     }
     match bytes.trim_ascii().first() {
         None => format!("nothing; {remedy}"),
-        // The start of base64 without the PEM marks, for any content longer than 127 bytes.
+        // Base64 without the `BEGIN` line: DER content longer than 127 bytes starts with "MI".
         Some(b'M') if bytes.starts_with(b"MI") => {
             format!("no recognisable {wanted}: the lines -----BEGIN and -----END are missing; {remedy}")
         }
@@ -116,14 +116,14 @@ fn nature(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) ->
     }
 }
 
-/// A DER sequence that begins with version 3 (RFC 7292).
+/// Returns whether `bytes` look like PKCS#12: a DER sequence that begins with version 3 (RFC 7292).
 fn is_pkcs_12(bytes: &[u8]) -> bool {
     let [0x30, length, rest @ ..] = bytes else { return false };
     let length_bytes = usize::from(if *length < 0x80 { 0 } else { length & 0x7f });
     rest.get(length_bytes..).is_some_and(|content| content.starts_with(&[2, 1, 3]))
 }
 
-/// All PEM sections. The text around them is ignored.
+/// Returns all PEM sections, ignoring the text around them.
 fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
@@ -142,7 +142,7 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
 }
 
 impl Section<'_> {
-    /// The standard form (RFC 7468): without indentation, and without line ends written as `\n`, as in JSON and environment variables.
+    /// Returns the section in standard format (RFC 7468): without indentation, and without the escaped `\n` of JSON and environment variables.
     fn canonical(&self) -> String {
         let Self { label, body } = self;
         let body: String = body.replace("\\r", "").replace("\\n", "").split_whitespace().collect();
@@ -157,14 +157,14 @@ mod tests {
     use super::*;
     use crate::saved::tests::forms;
 
-    /// A certificate and its key, in PEM and in DER form.
+    /// Generates a certificate and its key, each in PEM and in DER format.
     fn issued() -> [(String, Vec<u8>); 2] {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(["a".to_owned()]).unwrap().self_signed(&key).unwrap();
         [(certificate.pem(), certificate.der().to_vec()), (key.serialize_pem(), key.serialize_der())]
     }
 
-    /// The forms in which PEM is pasted into YAML, JSON and environment variables, with text that tools add.
+    /// Returns variants of `pem` as they result from pasting into YAML, JSON and environment variables, or from tools that add text.
     fn pasted(pem: &str) -> Vec<String> {
         vec![
             pem.to_owned(),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_and_keys_are_read_however_they_were_saved() {
+    fn reformatted_pem_and_der_are_parsed() {
         let [(certificate, certificate_der), (key, key_der)] = issued();
         for saved in pasted(&certificate).iter().flat_map(|text| forms(text)).chain([certificate_der.clone()])
         {
@@ -191,7 +191,7 @@ mod tests {
             let read = private_key(&saved, "it").unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(read.secret_der(), key_der);
         }
-        // `openssl pkcs12` and `openssl x509 -text` write names above it as they were entered, in any encoding.
+        // `openssl pkcs12` and `openssl x509 -text` write names above the section, in any encoding.
         let above = |pem: &str| [b"friendlyName: M\xfcller\n", pem.as_bytes()].concat();
         assert_eq!(certificates(&above(&certificate), "it").unwrap().len(), 1);
         assert_eq!(private_key(&above(&key), "it").unwrap().secret_der(), key_der);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn other_content_is_named_in_the_error() {
+    fn wrong_content_is_named_in_error() {
         let [(certificate, certificate_der), (key, key_der)] = issued();
         let labelled = |label: &str| format!("-----BEGIN {label}-----\nMIIB\n-----END {label}-----\n");
         let bare = certificate.lines().filter(|line| !line.starts_with('-')).collect::<String>();

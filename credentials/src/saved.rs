@@ -1,16 +1,16 @@
-//! Decodes text as editors and shells save it: with a byte order mark, or in UTF-16.
+//! Decodes text files as editors and shells save them: in UTF-8 or UTF-16, with or without a byte order mark.
 
 use std::borrow::Cow;
 
 /// The byte order mark that editors on Windows put before UTF-8.
 const MARK_OF_UTF_8: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// The text in a file, if it is text.
+/// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None` for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
     match (bytes, u16::from_le_bytes, u16::from_be_bytes) {
         ([0xff, 0xfe, rest @ ..], little, _) => utf_16(rest, little),
         ([0xfe, 0xff, rest @ ..], _, big) => utf_16(rest, big),
-        // Without a mark, ASCII text in UTF-16 is recognised: every other byte is zero.
+        // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other byte is zero.
         ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
         ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
         _ => {
@@ -31,7 +31,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Cow<'static, str>> {
 pub(crate) mod tests {
     use super::*;
 
-    /// The same text in every encoding.
+    /// Returns `text` in every supported encoding.
     pub(crate) fn forms(text: &str) -> Vec<Vec<u8>> {
         let in_units = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (in_units(u16::to_le_bytes), in_units(u16::to_be_bytes));
@@ -46,7 +46,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_however_it_was_saved() {
+    fn text_in_any_encoding_decodes_equally() {
         for saved in forms("a secret\r\n") {
             assert_eq!(text(&saved).as_deref(), Some("a secret\r\n"), "{saved:?}");
         }

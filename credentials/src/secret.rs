@@ -10,26 +10,28 @@ use sha2::{Digest, Sha256};
 
 use crate::saved;
 
-/// A shorter secret could be guessed from a recorded handshake.
+/// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
-/// A longer secret is probably a wrong file.
+/// Maximum length of a secret. A longer secret is probably the wrong file.
 const SECRET_BYTES_MAX: usize = 4096;
-/// The length of an HMAC key. Shorter secrets are padded with zeros, longer ones hashed, as in RFC 2104.
+/// Length of an HMAC key. Shorter secrets are padded with zeros, and longer secrets are hashed, as in RFC 2104.
 const KEY_BYTES: usize = 64;
-/// The length of a key that is derived.
+/// Length of a derived key.
 const DERIVED_BYTES: usize = 32;
-/// The length of a proof.
+/// Length in bytes of a proof, which is an HMAC-SHA256 tag.
 pub const PROOF_BYTES: usize = 32;
 
-/// A secret that several programs of a cluster share, such as all members. On every connection both sides prove that they know it without sending it: by HMAC-SHA256 over both
-/// hellos, each of which carries a fresh random number.
+/// A secret shared by several processes of a cluster, such as all members.
 ///
-/// It keeps out programs that do not know it. It does not protect against an attacker who can modify connections: nothing is encrypted, and
-/// nothing after the handshake is authenticated. Where that matters, use TLS (feature `tls`).
+/// On every connection both sides prove that they know the secret without sending it: by HMAC-SHA256 over both hello messages, each of which
+/// carries a fresh nonce.
+///
+/// A secret does not protect against an attacker who can modify connections: nothing is encrypted, and nothing after the handshake is
+/// authenticated. Where that matters, use TLS (feature `tls`).
 #[derive(Clone)]
 pub struct Secret {
     key: Key,
-    /// The key that earlier versions derive from a file in an editor's own encoding. A proof with it is valid too.
+    /// The key that earlier versions derive from the raw bytes of a file in UTF-16 or with a byte order mark. Proofs with this key are valid too.
     as_saved: Option<Key>,
 }
 
@@ -37,7 +39,7 @@ pub struct Secret {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key(Arc<[u8; KEY_BYTES]>);
 
-/// The side of a connection that proves. The proofs of the two sides differ, so that none can be reflected.
+/// The side of a connection that sends a proof. The proofs of the two sides differ, which prevents reflection attacks.
 #[derive(Clone, Copy, Debug)]
 pub enum Side {
     /// The side that dialled.
@@ -47,7 +49,7 @@ pub enum Side {
 }
 
 impl Secret {
-    /// From its bytes: at least 16, and not a guessable word. `openssl rand -hex 32` makes a good one.
+    /// Creates a secret from 16 to 4096 bytes, which must not be guessable. `openssl rand -hex 32` generates a good secret.
     ///
     /// # Errors
     /// If the secret is too short or too long.
@@ -55,7 +57,7 @@ impl Secret {
         Ok(Self { key: Key::new(bytes.as_ref())?, as_saved: None })
     }
 
-    /// From a file. White space at its ends is ignored, and so is the text encoding in which an editor or a shell saved it.
+    /// Reads a secret from a file. Leading and trailing white space and the file's text encoding do not matter.
     ///
     /// # Errors
     /// If the file cannot be read or holds no secret.
@@ -72,7 +74,7 @@ impl Secret {
 
     fn saved(bytes: &[u8]) -> Result<Self, TransportError> {
         let as_saved = Key::new(bytes.trim_ascii());
-        // Random bytes, which are no text, are a good secret too.
+        // A binary file is a valid secret too.
         let text = saved::text(bytes).map(|text| Key::new(text.trim_ascii().as_bytes()));
         match (text, as_saved) {
             (Some(Ok(key)), as_saved) => {
@@ -82,12 +84,12 @@ impl Secret {
         }
     }
 
-    /// The key to prove with. After a refusal, the alternative key if there is one.
+    /// Returns the key for a proof. If `refused` is set, returns the key that earlier versions derive from the same file, if that key differs.
     pub fn key(&self, refused: bool) -> &Key {
         self.as_saved.as_ref().filter(|_| refused).unwrap_or(&self.key)
     }
 
-    /// A key for another purpose, such as encryption. It tells nothing of the secret, nor of the keys for other purposes.
+    /// Derives a key for another purpose, such as encryption. The result reveals nothing about the secret or the keys for other purposes.
     pub fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
         let mut mac = Hmac::<Sha256>::new(&(*self.key.0).into());
         mac.update(b"quorate key for ");
@@ -95,12 +97,12 @@ impl Secret {
         mac.finalize().into_bytes().into()
     }
 
-    /// A key that everybody knows, for where there is no secret.
+    /// Returns a publicly known key for `purpose`, for use where no secret is configured.
     pub fn public(purpose: &str) -> [u8; DERIVED_BYTES] {
         Sha256::digest(purpose).into()
     }
 
-    /// The key with which a caller has proven to know the secret.
+    /// Verifies the dialling side's proof. Returns the matching key, or `None` if the proof is invalid.
     pub fn proven(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
         let mut keys = [&self.key].into_iter().chain(&self.as_saved);
         keys.find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
@@ -128,12 +130,12 @@ impl Key {
         }
     }
 
-    /// The proof that one side sends, given both hellos as they were on the wire.
+    /// Computes the proof that `side` sends, from the wire bytes of both hello messages.
     pub fn proof(&self, side: Side, caller_hello: &[u8], called_hello: &[u8]) -> [u8; PROOF_BYTES] {
         self.mac(side, caller_hello, called_hello).finalize().into_bytes().into()
     }
 
-    /// Whether this is the other side's proof. The comparison takes constant time.
+    /// Verifies the proof of `side` in constant time.
     pub fn is_proof(&self, proof: &[u8], side: Side, caller_hello: &[u8], called_hello: &[u8]) -> bool {
         self.mac(side, caller_hello, called_hello).verify_slice(proof).is_ok()
     }
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_one_secret_one_side_and_one_pair_of_hellos() {
+    fn proof_is_bound_to_secret_side_and_hellos() {
         let proof = secret(1).proof(Side::Caller, b"hello", b"you too");
         assert!(secret(1).is_proof(&proof, Side::Caller, b"hello", b"you too"));
         assert!(!secret(2).is_proof(&proof, Side::Caller, b"hello", b"you too"));
@@ -188,16 +190,16 @@ mod tests {
     }
 
     #[test]
-    fn each_purpose_has_a_key_of_its_own() {
+    fn derived_keys_differ_by_purpose_and_secret() {
         let (one, other) = (Secret::new([1; 32]).unwrap(), Secret::new([2; 32]).unwrap());
         let keys = [one.derive("a"), one.derive("b"), other.derive("a"), Secret::public("a")];
         assert!((1..keys.len()).all(|at| !keys[..at].contains(&keys[at])));
         assert_eq!(one.derive("a"), one.clone().derive("a"));
     }
 
-    /// The key and text of test case 6 of RFC 4231, whose key is longer than a block, and of case 7.
+    /// Uses test cases 6 and 7 of RFC 4231, whose key is longer than a block.
     #[test]
-    fn it_is_hmac() {
+    fn long_key_matches_rfc_4231_vectors() {
         for (len, text, expected) in [
             (
                 131,
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_neither_short_nor_shown() {
+    fn secret_length_is_checked_and_debug_is_redacted() {
         assert!(Secret::new("sesame").unwrap_err().to_string().contains("has 6 bytes, at least 16"));
         assert!(Secret::new([0; 5_000]).unwrap_err().to_string().contains("at most 4096"));
         let shown = format!("{:?} {:?}", Secret::new([65; 32]).unwrap(), secret(65));
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_holds_the_same_secret_however_it_was_saved() {
+    fn secret_file_in_any_encoding_gives_same_key() {
         let expected = Key::new(b"0123456789abcdef").unwrap();
         for saved in forms("0123456789abcdef\r\n") {
             assert_eq!(Secret::saved(&saved).unwrap().key, expected, "{saved:?}");

@@ -1,4 +1,4 @@
-//! [`Socket`]: a connection, encrypted or not.
+//! [`Socket`]: a TCP connection with or without TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,23 +9,23 @@ use tokio::net::TcpStream;
 #[cfg(feature = "tls")]
 use tokio_rustls::TlsStream;
 
-/// A connection, encrypted or not.
+/// A TCP connection with or without TLS.
 #[derive(Debug)]
 pub enum Socket {
-    /// Without TLS.
+    /// A plaintext connection.
     Plain(TcpStream),
-    /// With TLS.
+    /// A TLS connection.
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// What reads from a [`Socket`].
+/// The read half of a [`Socket`].
 pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
-/// What writes to a [`Socket`].
+/// The write half of a [`Socket`].
 pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
 impl Socket {
-    /// The connection below.
+    /// Returns the underlying TCP stream.
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
@@ -34,7 +34,7 @@ impl Socket {
         }
     }
 
-    /// Splits it for two tasks.
+    /// Splits the socket into a read half and a write half, which separate tasks can own.
     pub fn into_split(self) -> (Reader, Writer) {
         match self {
             Self::Plain(stream) => {
@@ -50,7 +50,7 @@ impl Socket {
     }
 }
 
-/// Calls the method on the variant's stream.
+/// Evaluates `$call` on the stream of either `Socket` variant.
 macro_rules! on_either {
     ($socket:expr, $stream:ident => $call:expr) => {
         match $socket {

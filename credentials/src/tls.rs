@@ -1,4 +1,4 @@
-//! Makes TLS configurations of certificates and keys, for every port of a node and for its clients. Version 1.3 only.
+//! Builds the TLS 1.3 configurations for all ports of a node and for its clients.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -18,17 +18,17 @@ use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
 use crate::pem;
 
-/// Where a certificate or a key comes from, in PEM or DER form.
+/// The source of a certificate or a key in PEM or DER format.
 #[derive(Clone)]
 pub enum Source {
-    /// From a file, which can be read again.
+    /// A file, which can be reloaded.
     File(PathBuf),
-    /// From memory.
+    /// Bytes in memory.
     Memory(Arc<[u8]>),
 }
 
 impl Source {
-    /// Reads it.
+    /// Returns the bytes, reading the file if this source is a file.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -43,7 +43,7 @@ impl Source {
 /// Reads a file with a certificate or a key.
 ///
 /// # Errors
-/// If it cannot be read.
+/// If the file cannot be read.
 pub fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
     fs::read(path).map_err(|error| {
         let path = path.display();
@@ -63,7 +63,7 @@ impl From<&[u8]> for Source {
     }
 }
 
-/// Shows no bytes, which may be a key.
+/// Omits in-memory bytes, which may be a private key.
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -82,17 +82,17 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads both; `whose` names the owner in errors, such as "the node's".
+    /// Parses a certificate chain and its private key. `whose` names the owner in errors, such as "the node's".
     ///
     /// # Errors
-    /// If one of them has the wrong content.
+    /// If the certificate or the key has the wrong content.
     pub fn parse(certificate: &[u8], key: &[u8], whose: &'static str) -> Result<Self, TransportError> {
         let chain = pem::certificates(certificate, &format!("{whose} certificate"))?;
         let key = pem::private_key(key, &format!("{whose} private key"))?;
         Ok(Self { chain, key, whose })
     }
 
-    /// The certificate itself.
+    /// Returns the end-entity certificate.
     pub fn leaf(&self) -> CertificateDer<'static> {
         self.chain[0].clone()
     }
@@ -102,10 +102,10 @@ impl Certificate {
         wrong(&what, error, "give the key that the certificate was made for")
     }
 
-    /// The configuration of a listener that presents this certificate, and speaks this protocol (ALPN).
+    /// Builds a server configuration with this certificate, the client verifier `callers`, and the ALPN name `protocol`.
     ///
     /// # Errors
-    /// If certificate and key do not belong together.
+    /// If the key does not match the certificate.
     pub fn server(
         &self,
         callers: Arc<dyn ClientCertVerifier>,
@@ -119,17 +119,17 @@ impl Certificate {
             .with_single_cert(self.chain.clone(), self.key.clone_key())
             .map_err(unfit)?;
         config.alpn_protocols = vec![protocol.to_vec()];
-        // No session is resumed: each connection presents certificates, so that a reload affects all of them.
+        // Session resumption is off, so that every new connection presents certificates and a reload takes effect.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     }
 }
 
-/// The certificates of authorities; `remedy` says which are wanted.
+/// Parses CA certificates into a trust store. `remedy` is appended to the error for an unusable certificate.
 ///
 /// # Errors
-/// If there is none, or one is invalid.
+/// If the input holds no certificate or an invalid certificate.
 pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStore>, TransportError> {
     let mut roots = RootCertStore::empty();
     for root in pem::certificates(certificates, "the authority's certificate")? {
@@ -138,7 +138,7 @@ pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStor
     Ok(Arc::new(roots))
 }
 
-/// Admits callers with a certificate that one of these authorities has signed; if `or_none`, also those without any.
+/// Builds a verifier that accepts client certificates signed by `authorities`. With `or_none`, a client certificate is optional.
 ///
 /// # Errors
 /// If there is no authority.
@@ -153,10 +153,10 @@ pub fn callers(
     })
 }
 
-/// The configuration of a caller that trusts these authorities, speaks this protocol (ALPN), and presents the certificate if it has one.
+/// Builds a client configuration that trusts `authorities`, offers the ALPN name `protocol`, and presents the certificate `own`, if any.
 ///
 /// # Errors
-/// If certificate and key do not belong together.
+/// If the key does not match the certificate.
 pub fn caller(
     authorities: Arc<RootCertStore>,
     own: Option<&Certificate>,

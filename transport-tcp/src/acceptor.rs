@@ -23,24 +23,24 @@ use crate::registry::Registry;
 
 /// The first bytes of a TLS connection.
 const TLS: [u8; 2] = [0x16, 0x03];
-/// The pause when the system has no socket left.
+/// Backoff after a failed accept, for example because the process has no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A peer whose handshake succeeded.
+/// An inbound connection whose handshake succeeded.
 type Caller = (Socket, Handshake, Arc<PeerProcess>);
 
-/// Accepts connections and owns their tasks, which end with it.
+/// Accepts connections and owns their tasks. Dropping the acceptor aborts these tasks.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     listener: TcpListener,
     registry: Arc<Registry>,
     handshakes: JoinSet<Option<Caller>>,
-    /// The handshakes under way, oldest first.
+    /// The handshakes in progress, oldest first.
     pending: VecDeque<AbortHandle>,
     readers: JoinSet<()>,
     /// The reader of each peer and purpose.
     current: HashMap<(NodeId, Purpose), AbortHandle>,
-    /// Peers that were removed, so their connections must end.
+    /// Receives the IDs of removed peers, whose connections must be closed.
     forgotten: UnboundedReceiver<NodeId>,
 }
 
@@ -61,7 +61,7 @@ impl Acceptor {
         }
     }
 
-    /// Runs until its task is aborted.
+    /// Runs the accept loop until the task is aborted.
     pub(crate) async fn run(mut self) {
         loop {
             tokio::select! {
@@ -83,8 +83,8 @@ impl Acceptor {
         }
     }
 
-    /// Begins a handshake. If too many are pending, the oldest is dropped: a real peer is done in a moment, and an idle one has had its
-    /// time.
+    /// Spawns the handshake of a new connection. At the limit, aborts the oldest pending handshake: a real peer finishes quickly, so the
+    /// oldest connection is most likely idle.
     fn greet(&mut self, stream: TcpStream, address: SocketAddr) {
         self.pending.retain(|handshake| !handshake.is_finished());
         if self.pending.len() >= self.registry.options.handshakes_max
@@ -104,11 +104,11 @@ impl Acceptor {
         self.pending.push_back(self.handshakes.spawn(greeting.in_current_span()));
     }
 
-    /// Starts to read from a peer, and ends its older connection.
+    /// Spawns the reader of a connection, and aborts the peer's previous reader for the same purpose.
     fn start_reading(&mut self, (socket, handshake, process): Caller) {
         let key = (handshake.peer, handshake.purpose);
         if !self.registry.knows(handshake.peer) {
-            return; // removed in the meantime
+            return; // the peer was removed during the handshake
         }
         let reader = Reader::new(socket, handshake, process, &self.registry);
         let reader = self.readers.spawn(reader.run().in_current_span());
@@ -117,6 +117,7 @@ impl Acceptor {
         }
     }
 
+    /// Aborts all readers of `peer`.
     fn end_all_of(&mut self, peer: NodeId) {
         self.current.retain(|(from, _), reader| {
             let stays = *from != peer;
@@ -128,6 +129,7 @@ impl Acceptor {
     }
 }
 
+/// Runs the TLS handshake, if any, and the protocol handshake on an accepted connection, within the handshake timeout.
 async fn shake_hands(
     stream: TcpStream,
     source: SocketAddr,

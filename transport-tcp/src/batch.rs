@@ -1,4 +1,4 @@
-//! [`Batch`]: the frames of one write.
+//! [`Batch`]: encoded frames that are sent in a single vectored write.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,14 +13,14 @@ use crate::frame::{FrameEncoder, HEADER_BYTES, Kind};
 use crate::idle_timer::IdleTimer;
 use crate::rate_limit::RateLimit;
 
-/// Parts up to this size are copied into a common buffer; larger ones are written in place. Copying 16 KiB costs about as much as one
-/// more slice in the system call.
+/// Size up to which a head or body is copied into the shared buffer; larger parts are written without a copy. Copying 16 KiB costs about
+/// as much as an additional slice in the system call.
 const COPY_BYTES_MAX: usize = 16 << 10;
-/// The most slices in one system call.
+/// Maximum number of slices per system call.
 const SLICES_MAX: usize = 64;
 
-/// Encoded frames to be written to a socket. Small frames share a buffer, large parts are borrowed from their owner. All go out in one
-/// vectored write if the socket accepts it.
+/// Encoded frames to be written to a socket. Small frames share a buffer; large parts are referenced without a copy. The batch is sent in a
+/// single vectored write if the socket accepts that much.
 #[derive(Debug)]
 pub(crate) struct Batch {
     encoder: FrameEncoder,
@@ -33,7 +33,7 @@ impl Batch {
         Self { encoder, pieces: VecDeque::new(), small: BytesMut::new() }
     }
 
-    /// Adds a frame.
+    /// Encodes and appends a frame.
     pub(crate) fn push(&mut self, kind: Kind, lane: Lane, frame: &Frame) {
         let header = self.encoder.seal(kind, lane, frame);
         self.small.reserve(HEADER_BYTES);
@@ -48,13 +48,14 @@ impl Batch {
         }
     }
 
+    /// Moves the contents of the shared buffer to the write queue, which keeps the frames in order.
     fn seal_small(&mut self) {
         if !self.small.is_empty() {
             self.pieces.push_back(self.small.split().freeze());
         }
     }
 
-    /// Writes all frames. When a full socket accepts more bytes, the peer's system has taken earlier ones: that counts as a sign of life.
+    /// Writes all frames, within `rate` if given. Progress on a full socket resets `idle`, because the peer's OS must have acknowledged data.
     pub(crate) async fn write_to(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
@@ -66,7 +67,7 @@ impl Batch {
             let mut bytes_max = usize::MAX;
             if let Some(rate) = &rate {
                 bytes_max = rate.piece_bytes_max();
-                // The wait was due to our rate limit, so it says nothing about the peer.
+                // Time spent on the local rate limit must not count as idle time of the peer.
                 if rate.wait().await {
                     idle.reset();
                 }
@@ -102,6 +103,7 @@ impl Batch {
         to.flush().await
     }
 
+    /// Removes `written` bytes from the front of the write queue.
     fn advance(&mut self, mut written: usize) {
         while let Some(piece) = self.pieces.front_mut() {
             if written < piece.len() {

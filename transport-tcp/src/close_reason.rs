@@ -1,4 +1,4 @@
-//! [`CloseReason`]: why a connection ended, or was never made.
+//! [`CloseReason`]: why a connection ended or could not be established.
 
 use std::io;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::frame::FrameError;
 use crate::refusal::{Refusal, kind_of};
 
-/// Why a connection ended, or was never made. In all cases the socket is closed.
+/// The reason why a connection ended or could not be established. In all cases the socket is closed.
 #[derive(Debug, Error)]
 pub(crate) enum CloseReason {
     #[error("the address {address:?} cannot be resolved: {source}")]
@@ -43,19 +43,18 @@ pub(crate) enum CloseReason {
 
 impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> Self {
-        // A TLS connection that is cut ends with this error; a plain one just ends.
+        // TLS reports a closed TCP connection as `UnexpectedEof`; a plaintext stream returns 0 bytes instead.
         if error.kind() == io::ErrorKind::UnexpectedEof { Self::Closed } else { Self::Io(error) }
     }
 }
 
 impl CloseReason {
-    /// The error to report for two attempts at the same peer. A refusal, which the operator must fix, takes precedence over an address
-    /// that does not answer.
+    /// Chooses which of 2 failed attempts to report. A refusal, which the operator must fix, takes precedence over an unreachable address.
     pub(crate) fn or(self, next: Self) -> Self {
         if matches!(self, Self::Refused(_) | Self::RefusedByPeer { .. }) { self } else { next }
     }
 
-    /// Whether the two nodes seem to have different secrets.
+    /// Returns whether the two nodes seem to have different secrets.
     pub(crate) fn may_be_a_wrong_secret(&self) -> bool {
         match self {
             Self::Refused(refusal) => matches!(refusal, Refusal::WrongSecret { .. }),
@@ -64,7 +63,7 @@ impl CloseReason {
         }
     }
 
-    /// The kind of the reason, used to recognise repetitions.
+    /// Returns the category of the reason, which is the key for throttling log lines.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Unresolved { .. } | Self::Nowhere { .. } => "address",

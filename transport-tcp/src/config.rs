@@ -7,7 +7,7 @@ use consensus_api::{OptionError, options, released_options};
 use crate::options::Options;
 
 options! {
-    /// Limits and timeouts. Start from the default and change what you need:
+    /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change what you need:
     ///
     /// ```
     /// use quorate_transport_tcp::TcpConfig;
@@ -15,39 +15,41 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TcpConfig {
-        /// The largest frame that this node sends, head and body together. It accepts and forwards frames of other members up to 64 MiB.
-        /// Members of earlier versions accept no more than their own option allows.
+        /// Maximum size in bytes of a frame that this node creates, head and body together. The node accepts and forwards frames of other
+        /// members up to 64 MiB. Members of earlier versions accept no more than their own option allows.
         frame_bytes_max: usize = [16 MiB] in [1 ..= 64 MiB],
-        /// The most bytes queued in the control lane to one peer. A single frame is always accepted, and so are 64 KiB.
+        /// Capacity in bytes of the control lane's queue per peer. A single frame is always accepted, and so are 64 KiB.
         control_queue_bytes_max: usize = [4 MiB] in [0 ..],
-        /// The most bytes queued in the data lane to one peer. A single frame is always accepted.
+        /// Capacity in bytes of the data lane's queue per peer. A single frame is always accepted.
         data_queue_bytes_max: usize = [64 MiB] in [0 ..],
-        /// The most bytes queued in the bulk lane to one peer. A single frame is always accepted.
+        /// Capacity in bytes of the bulk lane's queue per peer. A single frame is always accepted.
         bulk_queue_bytes_max: usize = [64 MiB] in [0 ..],
-        /// The rate limit of the bulk lane to one peer, so that a snapshot leaves bandwidth for the other lanes. If not set, there is no
-        /// limit.
+        /// Rate limit of the bulk lane per peer, so that a snapshot leaves bandwidth for the other lanes. Unlimited if not set.
         bulk_bytes_per_second_max: Option<u64> = [None] in [64 KiB ..],
-        /// The most received bytes that this node has not processed yet, for each of a peer's two connections, reconnections included.
-        /// Beyond that it stops reading from the socket. One frame may exceed it.
+        /// Maximum number of received bytes that this node has not processed yet, for each of a peer's 2 connections, across reconnects.
+        /// At the limit the node stops reading from the socket. A single frame may exceed the limit.
         inbox_bytes_max: usize = [32 MiB] in [1 ..],
-        /// The most bytes in one write, for which a control frame may have to wait; one frame may exceed it.
+        /// Maximum number of bytes per write, which bounds the wait of a control frame. A single frame may exceed the limit.
         write_bytes_max: usize = [256 KiB] in [1 ..],
-        /// The timeout of one dial: resolving, connecting and the handshake together. The addresses of a name share it.
+        /// Connect timeout, which covers name resolution, connecting and the handshake. The addresses of a name share this time. Set by
+        /// [`connect_timeout`](Self::connect_timeout).
         #[doc(alias = "connect timeout")]
         dial_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
-        /// The timeout of the handshake on an accepted connection.
+        /// Timeout of the handshake on an accepted connection. Set by [`handshake_timeout`](Self::handshake_timeout).
         #[doc(alias = "handshake timeout")]
         handshake_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
-        /// The most accepted connections with an unfinished handshake. One more, and the oldest is dropped.
+        /// Maximum number of accepted connections with an unfinished handshake. Beyond the limit, the oldest connection is closed.
         handshakes_max: usize = [64] in [1 ..],
-        /// The first backoff bound: the second attempt to connect comes after half of this on average. The bound doubles from there.
+        /// Initial bound of the reconnect backoff. Each delay is random up to the bound, which doubles after each attempt. Set by
+        /// [`backoff_min`](Self::backoff_min).
         #[doc(alias = "backoff")]
         reconnect_wait_min: Duration = [10 ms] in [1 ms ..= 24 h],
-        /// The longest backoff between two attempts to connect; not below `reconnect_wait_min`.
+        /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by [`backoff_max`](Self::backoff_max).
         #[doc(alias = "backoff")]
         reconnect_wait_max: Duration = [1 s] in [1 ms ..= 24 h],
-        /// The idle timeout: a connection without any sign of life for this long is closed. Pings go out four times as often. A node
-        /// whose inbox is full for this long looks dead to its peers. Use the same value on all nodes.
+        /// Idle timeout: a connection without activity from the peer for this duration is closed. 4 pings are sent per timeout. A node
+        /// whose inbox stays full for this duration appears dead to its peers. Use the same value on all nodes. Set by
+        /// [`idle_timeout`](Self::idle_timeout).
         #[doc(alias("idle timeout", "keepalive"))]
         silence_max: Duration = [10 s] in [1 ms ..= 24 h],
     }

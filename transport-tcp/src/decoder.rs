@@ -8,18 +8,17 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::frame::{FrameError, GROUP, HEADER_BYTES, Header, Kind, MAGIC, VERSION_UNAGREED};
 
-/// The size of a read before the handshake is done, so that an unknown caller costs little memory.
+/// Read size during the handshake; small, so that an unauthenticated connection costs little memory.
 const HANDSHAKE_READ_BYTES: usize = 1 << 10;
-/// The size of a read afterwards.
+/// Read size after the handshake.
 const READ_BYTES: usize = 64 << 10;
-/// A payload up to this size is copied into memory of its own. A larger one keeps the buffer it was read into, which is at most twice its
-/// size.
+/// Size up to which a payload is copied into its own allocation. A larger payload keeps the read buffer, which is at most twice its size.
 const COPIED_BYTES_MAX: usize = READ_BYTES / 2;
 
-/// Takes frames off a stream of bytes. No payload is allocated or awaited before its header has passed every check.
+/// Splits a byte stream into frames. No payload is allocated or awaited before its header has passed every check.
 ///
-/// The node may keep a frame for long and counts only its bytes. So a frame must not keep a shared buffer alive: a large one owns the
-/// buffer it was read into, and a small one is copied.
+/// The node may keep a frame for a long time and accounts only for the frame's own bytes. A frame must therefore not keep a shared buffer
+/// alive: a large frame takes over the read buffer, and a small frame is copied.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     bytes: BytesMut,
@@ -32,7 +31,7 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder for the handshake: small frames of version 0.
+    /// Creates a decoder for the handshake, which uses small frames of version 0.
     pub(crate) fn new(payload_bytes_max: usize) -> Self {
         Self {
             bytes: BytesMut::new(),
@@ -44,14 +43,14 @@ impl Decoder {
         }
     }
 
-    /// Sets the agreed version and the largest payload.
+    /// Switches to the negotiated version and payload limit.
     pub(crate) fn agree(&mut self, version: u8, payload_bytes_max: usize) {
         self.version = version;
         self.payload_bytes_max = payload_bytes_max;
         self.read_bytes = READ_BYTES;
     }
 
-    /// The next complete frame, or `None` when more bytes are needed. After an error the stream is unusable.
+    /// Returns the next complete frame, or `None` if more bytes are needed. After an error the stream is unusable.
     pub(crate) fn next(&mut self) -> Result<Option<(Kind, Frame)>, FrameError> {
         loop {
             let Some(header) = self.header()? else { return Ok(None) };
@@ -67,7 +66,7 @@ impl Decoder {
             }
             let Some(kind) = header.known_kind() else { continue };
             if header.group != GROUP {
-                continue; // of another consensus group
+                continue; // frames of other consensus groups are skipped
             }
             let mut body = self.apart(payload);
             let head = body.split_to(header.head_len as usize);
@@ -80,13 +79,13 @@ impl Decoder {
         if payload.len() <= COPIED_BYTES_MAX {
             return Bytes::copy_from_slice(&payload);
         }
-        // This buffer now belongs to the payload; the bytes read after it move to a new one.
+        // The payload takes over this buffer; the bytes after the payload move to a new buffer.
         let behind = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(self.read_bytes));
         self.bytes.extend_from_slice(&behind);
         payload.freeze()
     }
 
-    /// The header of the current frame, once it is complete and checked.
+    /// Returns the validated header of the current frame, or `None` while the header is incomplete.
     fn header(&mut self) -> Result<Option<Header>, FrameError> {
         if self.header.is_some() {
             return Ok(self.header);
@@ -120,7 +119,7 @@ impl Decoder {
         Ok(self.header)
     }
 
-    /// Reads once from the socket. 0 means that the peer has closed the connection.
+    /// Reads once from the socket. Returns the number of bytes; 0 if the peer has closed the connection.
     pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         self.make_room();
         from.read_buf(&mut self.bytes).await
@@ -133,13 +132,13 @@ impl Decoder {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The size of the buffer.
+    /// Returns the capacity of the buffer.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Makes room for the rest of the current payload, or else for a read of useful size.
+    /// Reserves capacity for the remainder of the current payload, or else for a read of useful size.
     fn make_room(&mut self) {
         let room = self.bytes.capacity() - self.bytes.len();
         let (missing, worthwhile) = match &self.header {
@@ -149,7 +148,7 @@ impl Decoder {
         if room >= missing.max(worthwhile) {
             return;
         }
-        // As small as possible, because a payload may keep the buffer. Space of payloads already taken out is reused.
+        // Allocate as little as possible, because a payload may keep the buffer. The space of consumed payloads is reused.
         let needed = (self.bytes.len() + missing).max(self.read_bytes);
         if !self.bytes.try_reclaim(needed - self.bytes.len()) {
             let mut anew = BytesMut::with_capacity(needed);

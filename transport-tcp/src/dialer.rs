@@ -1,4 +1,4 @@
-//! [`Dialer`]: the task that keeps one connection to a peer and writes the queued frames.
+//! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued frames.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,32 +30,32 @@ use crate::registry::Registry;
 use crate::resolver::Resolver;
 use crate::security::explain;
 
-/// Keeps one connection to a peer: dials, shakes hands, writes, and reconnects when it breaks.
+/// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and reconnects with backoff.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) registry: Arc<Registry>,
     pub(crate) peer: NodeId,
-    /// Addresses as `host:port`, resolved again for each connection. They may change.
+    /// The peer's addresses (`host:port`), which may change. They are resolved again for each connection.
     pub(crate) addresses: Arc<PeerAddresses>,
     pub(crate) resolver: Arc<dyn Resolver>,
     pub(crate) purpose: Purpose,
-    /// What this connection carries.
+    /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
-    /// The peer refused this node's proof of the secret. The next attempt uses the secret's other key, if there is one.
+    /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the proof of the secret fails.
     pub(crate) secret_refused: AtomicBool,
 }
 
-/// A connection after its handshake, and the address that was dialled.
+/// The dialled address, and the connection after its handshake.
 type Dialled = (Arc<str>, Socket, Handshake);
 /// The process at the other end of a connection, and the counter of its pongs.
 type Probe<'a> = (&'a DialledProcess, watch::Sender<u64>);
 
-/// The first timeout for each of a peer's addresses; it doubles after every failed attempt. So a dead address costs little while the peer
-/// restarts behind another, and a slow one is still reached in the end.
+/// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus costs little time while the peer restarts
+/// at another address, and a slow address is still reached eventually.
 const PATIENCE_MIN: Duration = Duration::from_millis(250);
 
 impl Dialer {
-    /// Runs until its task is aborted.
+    /// Runs the reconnect loop until the task is aborted.
     pub(crate) async fn run(self) {
         let options = &self.registry.options;
         let mut backoff =
@@ -76,7 +76,7 @@ impl Dialer {
                     tokio::select! {
                         () = sleep(backoff.wait()) => continue,
                         Ok(()) = moves.changed() => {}
-                        // The peer has just started, and can do little before this node reaches it.
+                        // The peer has just started and can do little until this node connects, so skip the backoff.
                         Ok(()) = starts.changed() => {}
                     }
                 }
@@ -86,7 +86,7 @@ impl Dialer {
         }
     }
 
-    /// Makes one connection and uses it until it ends. Returns how long it lasted; zero if it failed.
+    /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed.
     async fn attempt(&self, sources: &Sources, patience: Duration) -> Duration {
         if self.purpose == Purpose::Bulk {
             self.outbox.filled().await; // dialled only when there are frames to send
@@ -111,7 +111,7 @@ impl Dialer {
         }
     }
 
-    /// Differs between nodes, incarnations, peers and purposes.
+    /// Returns a backoff seed that differs between nodes, incarnations, peers and purposes.
     fn jitter_seed(&self) -> u64 {
         let me = &self.registry.identity;
         [me.incarnation.0, me.node.0, self.peer.0, self.purpose as u64]
@@ -119,7 +119,7 @@ impl Dialer {
             .fold(0, |seed: u64, part| (seed ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
-    /// Dials the peer's addresses until one answers as that member.
+    /// Dials the peer's addresses in order until a handshake with the peer succeeds.
     async fn find(&self, sources: &Sources, patience: Duration) -> Result<Dialled, CloseReason> {
         let deadline = Instant::now() + self.registry.options.dial_wait_max;
         let candidates = self.addresses.candidates(sources);
@@ -138,8 +138,8 @@ impl Dialer {
         Err(close_reason)
     }
 
-    /// The peer answered at another address than before. It may only have restarted meanwhile, so its former addresses are dialled once
-    /// more. Only if none answers has it moved, which is then reported to all members.
+    /// Redials the addresses that failed before `found` succeeded, because the peer may merely have been restarting. Only if they fail
+    /// again does the peer count as moved, which is then reported to all members.
     async fn confirm(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
         for address in before {
             if let Ok(there) = self.dial(address, PATIENCE_MIN, Instant::now() + PATIENCE_MIN).await {
@@ -151,7 +151,8 @@ impl Dialer {
         found
     }
 
-    /// Dials each IP address of the name. Each one gets at most `patience`, and leaves the others their share of the time.
+    /// Resolves `name` and dials its IP addresses in order. With several addresses, each gets at most `address_timeout` and at most an equal
+    /// share of the remaining time.
     async fn dial(
         &self,
         name: &Arc<str>,
@@ -178,6 +179,7 @@ impl Dialer {
         Err(close_reason)
     }
 
+    /// Connects to a resolved address, and runs the TLS and protocol handshakes.
     async fn call(&self, name: &str, address: SocketAddr) -> Result<(Socket, Handshake), CloseReason> {
         let stream = connect(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
@@ -196,6 +198,7 @@ impl Dialer {
         }
     }
 
+    /// Opens the outbox, and reports a new consensus connection to the node.
     fn up(&self, handshake: &Handshake) {
         self.registry.accepted(self.peer);
         self.outbox.open(handshake.agreement.frame_bytes_max);
@@ -210,6 +213,7 @@ impl Dialer {
         }
     }
 
+    /// Drops the queued frames, and reports a failed or lost connection.
     fn down(&self, close_reason: &CloseReason) {
         let peer = self.peer;
         match close_reason {
@@ -231,7 +235,7 @@ impl Dialer {
         } else {
             debug!(%peer, address, reason = %close_reason, "still unreachable");
         }
-        // A restart is normal, and a refusal was reported already.
+        // A refusal was reported already, and an address change is no fault. `record_outage` filters out short outages, such as restarts.
         let is_problem = !matches!(
             close_reason,
             CloseReason::Refused(_) | CloseReason::RefusedByPeer { .. } | CloseReason::Moved
@@ -246,6 +250,7 @@ impl Dialer {
         }
     }
 
+    /// Splits the socket, and serves the connection until it fails.
     async fn carry(&self, socket: Socket, handshake: Handshake, probe: Probe<'_>) -> CloseReason {
         match socket {
             Socket::Plain(mut stream) => {
@@ -260,7 +265,7 @@ impl Dialer {
         }
     }
 
-    /// Writes frames, reads pongs and watches the idle timeout, until one of the three finds the connection broken.
+    /// Writes frames, reads pongs and watches the idle timeout, until the connection fails.
     async fn exchange(
         &self,
         mut incoming: impl AsyncRead + Unpin,
@@ -299,7 +304,7 @@ impl Dialer {
 
 async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(to).await?;
-    // If nothing listens on the port, the system may draw the same port for the client's end and connect the socket to itself.
+    // TCP self-connect: if nothing listens on the port, the OS may pick that port as the source and connect the socket to itself.
     if stream.local_addr()? == stream.peer_addr()? {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
@@ -307,7 +312,7 @@ async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Reads what comes back on a dialled connection: pongs, until it ends.
+/// Reads pongs, the only frames that an outbound connection receives, until the connection ends.
 async fn read_pongs(
     decoder: &mut Decoder,
     incoming: &mut (impl AsyncRead + Unpin),

@@ -1,4 +1,4 @@
-//! [`DialledProcess`]: the process that answers at a peer's address, and a probe of whether it still runs.
+//! [`DialledProcess`]: the process at a peer's address, and a liveness probe for that process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ pub(crate) struct DialledProcess {
 }
 
 impl DialledProcess {
-    /// Also returns the counter of pongs, which the connection owns.
+    /// Creates the record, and the sender of the pong count, which the connection must own.
     pub(crate) fn new(
         (incarnation, store): (Incarnation, StoreId),
         address: Arc<str>,
@@ -34,12 +34,12 @@ impl DialledProcess {
         (Arc::new(Self { incarnation, store, address, outbox, pings: AtomicU64::new(0), pongs }), counter)
     }
 
-    /// Called before a ping is written.
+    /// Counts a ping. Must be called before the ping is written.
     pub(crate) fn count_ping(&self) {
         self.pings.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether the process answers a new ping in time. The pong for an earlier ping may come from a process that has ended since.
+    /// Returns whether the process responds to a new ping within `wait_max`. A pong for an earlier ping does not prove that it still runs.
     pub(crate) async fn is_running(&self, wait_max: Duration) -> bool {
         let (earlier, mut pongs) = (self.pings.load(Ordering::Relaxed), self.pongs.clone());
         if pongs.has_changed().is_err() {

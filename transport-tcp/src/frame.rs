@@ -1,4 +1,4 @@
-//! The frame: a fixed header, then the two parts of the payload. `docs/wire-format.md` is its specification.
+//! The frame format: a fixed header, then the head and the body of the payload. `docs/wire-format.md` is the specification.
 //!
 //! ```text
 //!  0  u16  magic, the bytes "qF"
@@ -20,7 +20,7 @@ use consensus_api::{Frame, Lane};
 use thiserror::Error;
 
 pub(crate) const HEADER_BYTES: usize = 32;
-/// The largest payload of a message that a node accepts, whatever its own options allow it to send: options may differ, and the log holds
+/// Maximum payload size that a node accepts, regardless of its own `frame_bytes_max`: members may have different options, and the log holds
 /// entries of all members.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const MAGIC: [u8; 2] = *b"qF";
@@ -33,17 +33,18 @@ const MANDATORY: u16 = 1;
 /// The offset of the header's own checksum, which covers the bytes before it.
 const CHECKSUM_AT: usize = 28;
 
+/// The frame type, with its wire number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// The sender's identity. The first frame in each direction.
+    /// The sender's identity; the first frame in each direction.
     Hello = 1,
-    /// Why the peer's hello was refused. The last frame.
+    /// The reason for refusing the peer's hello; the last frame of the connection.
     Refusal = 2,
-    /// A frame of the node.
+    /// A frame that the node sent through the `Transport` trait.
     Message = 3,
     Ping = 4,
     Pong = 5,
-    /// Proves that the sender knows the shared secret. Follows the hello if both sides have a secret.
+    /// A proof that the sender knows the shared secret. Follows the hello if both sides have a secret.
     Proof = 6,
 }
 
@@ -54,13 +55,13 @@ impl Kind {
             .find(|known| *known as u8 == kind)
     }
 
-    /// An unknown ping can be ignored; any other unknown frame cannot.
+    /// Returns the header flags. A receiver may skip a ping or pong that it does not know, but no other kind.
     fn flags(self) -> u16 {
         if matches!(self, Self::Ping | Self::Pong) { 0 } else { MANDATORY }
     }
 }
 
-/// The bytes are damaged or no frame. The connection is closed, because the start of the next frame is unknown.
+/// A corrupt or invalid frame. The connection is closed, because the start of the next frame is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
     #[error("it does not speak this protocol{}", likely_protocol(*first))]
@@ -95,6 +96,7 @@ fn likely_protocol(first: [u8; 2]) -> &'static str {
     }
 }
 
+/// A decoded frame header. The module documentation describes the fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     pub(crate) version: u8,
@@ -109,12 +111,12 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// The length of the payload. 64 bits, because the sum of two 32-bit lengths may overflow 32 bits.
+    /// Returns the payload length as `u64`, because the sum of two 32-bit lengths may overflow.
     pub(crate) fn payload_len(&self) -> u64 {
         u64::from(self.head_len) + u64::from(self.body_len)
     }
 
-    /// Whether a receiver that does not know the kind must close the connection.
+    /// Returns whether a receiver that does not know the kind must close the connection.
     pub(crate) fn is_mandatory(&self) -> bool {
         self.flags & MANDATORY != 0
     }
@@ -138,7 +140,7 @@ impl Header {
         bytes
     }
 
-    /// Reads a header and checks all that does not depend on the connection.
+    /// Decodes a header, with all checks that do not depend on the connection's state.
     pub(crate) fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, FrameError> {
         let mut from = &bytes[..];
         let first = [from.get_u8(), from.get_u8()];
@@ -185,7 +187,7 @@ pub(crate) struct FrameEncoder {
 }
 
 impl FrameEncoder {
-    /// An encoder for the handshake.
+    /// Creates an encoder for the handshake.
     pub(crate) const fn new() -> Self {
         Self { version: VERSION_UNAGREED, sequence: 0 }
     }
@@ -194,7 +196,7 @@ impl FrameEncoder {
         self.version = version;
     }
 
-    /// The header of the next frame. The caller has checked that the lengths are below 2^32.
+    /// Returns the header of the next frame, and advances the sequence number. The caller has checked that the lengths are below 2^32.
     pub(crate) fn seal(&mut self, kind: Kind, lane: Lane, frame: &Frame) -> [u8; HEADER_BYTES] {
         let sequence = self.sequence;
         self.sequence = sequence.wrapping_add(1);
@@ -212,7 +214,7 @@ impl FrameEncoder {
         .encode()
     }
 
-    /// The bytes of a small frame without a body: hello, refusal, pong.
+    /// Encodes a complete frame without a body, such as a hello, a refusal or a pong.
     pub(crate) fn whole(&mut self, kind: Kind, head: Bytes) -> Vec<u8> {
         let frame = Frame { head, body: Bytes::new() };
         let mut bytes = self.seal(kind, Lane::Control, &frame).to_vec();

@@ -22,7 +22,7 @@ use crate::registry::Registry;
 #[derive(Debug)]
 pub(crate) struct Handshake {
     pub(crate) peer: NodeId,
-    /// The process of the peer, and its store.
+    /// The incarnation and the store ID of the peer.
     pub(crate) process: (Incarnation, StoreId),
     pub(crate) purpose: Purpose,
     pub(crate) agreement: Agreement,
@@ -31,7 +31,7 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// The dialling side of the handshake. `key` is for the proof of the secret, if one is needed.
+    /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is configured.
     pub(crate) async fn call(
         socket: &mut Socket,
         registry: &Registry,
@@ -61,7 +61,7 @@ impl Handshake {
         Ok(peer_io.agreed(&theirs, agreement))
     }
 
-    /// The accepting side of the handshake. Also returns the peer's process. A refusal is reported to the node as well.
+    /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is sent to the peer and reported to the node.
     pub(crate) async fn answer(
         socket: &mut Socket,
         source: SocketAddr,
@@ -73,7 +73,7 @@ impl Handshake {
         match Self::answer_hello(&mut peer_io, registry, &heard, (&theirs, source)).await {
             Err(CloseReason::Refused(refusal)) => {
                 let (code, reason) = (refusal.code(), refusal.to_string());
-                // A clone does not affect the connection to its original.
+                // Refusing a clone must not change the status of the connection to the original.
                 if matches!(refusal, Refusal::ClonedDisk { .. }) {
                     registry.report_refusal(theirs.from, code, &reason);
                 } else {
@@ -88,6 +88,7 @@ impl Handshake {
         }
     }
 
+    /// Checks the peer's hello, responds with this node's hello, and exchanges proofs if a secret is configured.
     async fn answer_hello(
         peer_io: &mut HandshakeIo<'_>,
         registry: &Registry,
@@ -158,6 +159,7 @@ impl<'a> HandshakeIo<'a> {
         }
     }
 
+    /// Finishes the handshake: switches encoder and decoder to the negotiated parameters.
     fn agreed(self, theirs: &Hello, agreement: Agreement) -> Handshake {
         let Self { mut encoder, mut decoder, .. } = self;
         encoder.agree(agreement.version);

@@ -1,10 +1,10 @@
-//! [`Hello`]: the first frame of both sides of a handshake, and its byte form.
+//! [`Hello`]: the first frame of each side of a handshake, and its encoding.
 //!
 //! ```text
-//!  0  u8   lowest protocol version spoken
-//!  1  u8   highest protocol version spoken
+//!  0  u8   lowest supported protocol version
+//!  1  u8   highest supported protocol version
 //!  2  u8   purpose          3  u8  reserved, 0
-//!  4  u32  largest payload taken
+//!  4  u32  largest accepted payload
 //!  8  u64  from (node)     16  u64  to (node)
 //! 24  u128 store           40  u64  incarnation
 //! 48  u8   length, then the cluster's name
@@ -13,7 +13,7 @@
 //!  .. u32  features demanded
 //!  .. 32 bytes, random: the nonce
 //!  .. u16  the port that the sender listens on; optional
-//!  .. what later versions append, to be skipped
+//!  .. fields that later versions append, which are skipped
 //! ```
 
 use std::ops::RangeInclusive;
@@ -26,9 +26,9 @@ use crate::refusal::Refusal;
 
 pub(crate) const VERSIONS: RangeInclusive<u8> = PROTOCOL_VERSION..=PROTOCOL_VERSION;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 1 << 10;
-/// The fields before the names.
+/// Size of the fields before the names.
 const FIXED_BYTES: usize = 48;
-/// The fields after the names.
+/// Size of the mandatory fields after the names.
 const TAIL_BYTES: usize = 8 + NONCE_BYTES;
 pub(crate) const NONCE_BYTES: usize = 32;
 /// The longest engine name accepted; `EngineName` allows 32.
@@ -36,21 +36,22 @@ const ENGINE_BYTES_MAX: usize = 32;
 
 /// Features of the protocol, one bit each.
 pub(crate) mod feature {
-    /// Accepts frames of any group, and skips those of groups that it does not have.
+    /// The sender accepts frames of any group, and skips the frames of groups that it does not have.
     pub(crate) const GROUPS: u32 = 1;
-    /// Proves in the handshake that it knows a shared secret, and demands the same proof.
+    /// The sender proves a shared secret in the handshake, and requires the same of the receiver.
     pub(crate) const SECRET: u32 = 2;
 }
 
+/// The lanes that a connection carries. A node dials each peer once per purpose.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Purpose {
-    /// The lanes control and data.
+    /// The connection carries the control and data lanes.
     Consensus = 0,
-    /// The lane bulk, separate so that it does not delay the others.
+    /// The connection carries the bulk lane, which is separate so that it does not delay the other lanes.
     Bulk = 1,
 }
 
-/// The sender, the receiver and the purpose of a connection.
+/// The handshake message: the sender's identity and capabilities, the intended receiver, and the purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) versions: RangeInclusive<u8>,
@@ -72,7 +73,7 @@ pub(crate) struct Hello {
     pub(crate) port: u16,
 }
 
-/// What both sides derive from the two hellos.
+/// The connection parameters that both sides negotiate from the two hellos.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Agreement {
     pub(crate) version: u8,
@@ -100,7 +101,7 @@ impl Hello {
         }
     }
 
-    /// Offers a proof and demands one. The nonce must be new.
+    /// Offers and requires a proof of the shared secret. `nonce` must be fresh.
     pub(crate) fn with_proof(mut self, nonce: [u8; NONCE_BYTES]) -> Self {
         self.offers |= feature::SECRET;
         self.demands |= feature::SECRET;
@@ -181,7 +182,7 @@ impl Hello {
         })
     }
 
-    /// Whether two nodes with these hellos may connect, and how. Both sides reach the same result.
+    /// Negotiates the connection parameters from the peer's hello (`self`) and `mine`, or refuses. Both sides reach the same result.
     pub(crate) fn agree(&self, mine: &Self) -> Result<Agreement, Refusal> {
         let (me, peer) = (mine.from, self.from);
         let version = *self.versions.end().min(mine.versions.end());
@@ -213,7 +214,7 @@ impl Hello {
         Ok(Agreement { version, frame_bytes_max, proofs })
     }
 
-    /// Whether this side has the features that the other demands.
+    /// Checks that `self` offers all features that `other` requires.
     fn check_demands_of(&self, other: &Self) -> Result<(), Refusal> {
         let features = other.demands & !self.offers;
         let (demands, lacks) = (other.from, self.from);
@@ -225,6 +226,7 @@ impl Hello {
     }
 }
 
+/// Reads a UTF-8 string with a 1-byte length prefix.
 fn name<'a>(bytes: &mut &'a [u8]) -> Option<&'a str> {
     let (&len, rest) = bytes.split_first()?;
     let (name, rest) = rest.split_at_checked(len.into())?;

@@ -1,30 +1,30 @@
-//! [`IdleTimer`]: detects that the peer of a connection has been silent for too long.
+//! [`IdleTimer`]: the idle timeout of a connection.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-/// The idle timeout is checked in this many steps; a ping is due at each.
+/// Number of checks per idle timeout. A ping is due at each check.
 const STEPS: u32 = 4;
 
-/// Needs no clock on the hot path: each sign of life sets a flag, and a slow tick checks it.
+/// An idle timer that needs no clock on the hot path: activity sets a flag, and a periodic tick checks the flag.
 #[derive(Debug, Default)]
 pub(crate) struct IdleTimer {
     heard: AtomicBool,
 }
 
 impl IdleTimer {
-    /// The peer has shown a sign of life.
+    /// Records activity of the peer.
     pub(crate) fn reset(&self) {
         self.heard.store(true, Ordering::Relaxed);
     }
 
-    /// Returns after `silence_max` to 1.25 times that without a sign of life. Calls `step` at every quarter.
+    /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `step` every quarter of `idle_timeout`.
     pub(crate) async fn exceeds(&self, silence_max: Duration, mut step: impl FnMut()) {
         let mut ticks = interval(silence_max / STEPS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        ticks.tick().await; // the first is immediate
+        ticks.tick().await; // the first tick is immediate
         let mut silent = 0;
         while silent < STEPS {
             step();

@@ -10,28 +10,29 @@ use tokio::sync::Notify;
 
 use crate::hello::Purpose;
 
-/// The cost of a queued frame besides its parts.
+/// Memory overhead of a queued frame besides its head and body.
 const ITEM_COST_BYTES: usize = size_of::<Item>();
 
-/// One queue of arrivals, filled by all readers and emptied by the node. Each peer has its own budget per purpose, so that no peer can
-/// crowd out another.
+/// The queue of transport events, filled by all readers and drained by the node. Each peer has its own memory budget per purpose, so that
+/// no peer can starve another peer.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
 }
 
+/// The mutable state of an [`Inbox`].
 #[derive(Debug, Default)]
 struct Waiting {
     items: VecDeque<Item>,
     waker: Option<Waker>,
-    /// The newest connection of each peer and purpose; only it may deliver.
+    /// The ID of the newest connection per peer and purpose. Only that connection may deliver frames.
     current: HashMap<(NodeId, Purpose), u64>,
-    /// Budgets outlast connections, because frames of an older connection may still be queued.
+    /// Memory budget per peer and purpose. A budget outlasts its connection, whose frames may still be queued.
     budgets: HashMap<(NodeId, Purpose), Arc<Budget>>,
     connections: u64,
 }
 
-/// An arrival, and the budget that it counts against.
+/// A queued event, and for a frame the budget and the bytes that the frame is charged.
 #[derive(Debug)]
 pub(crate) struct Item {
     arrival: TransportEvent,
@@ -39,7 +40,7 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// Returns the arrival and frees its budget, so that its reader can continue.
+    /// Returns the event and frees its budget, so that its reader can continue.
     pub(crate) fn release(self) -> TransportEvent {
         if let Some((budget, bytes)) = self.burden {
             budget.give_back(bytes);
@@ -49,12 +50,12 @@ impl Item {
 }
 
 impl Inbox {
-    /// Queues an arrival that is no frame.
+    /// Queues an event that is not a frame.
     pub(crate) fn notice(&self, arrival: TransportEvent) {
         Self::add(self.waiting(), [Item { arrival, burden: None }]);
     }
 
-    /// A sender for a new connection. The previous connection can deliver nothing more.
+    /// Returns the sender for a new connection, and revokes the previous connection of that peer and purpose.
     pub(crate) fn inbox_sender(
         self: &Arc<Self>,
         from: NodeId,
@@ -71,19 +72,19 @@ impl Inbox {
         InboxSender { inbox: Arc::clone(self), from, purpose, connection, budget }
     }
 
-    /// Whether this peer has a connection that may deliver.
+    /// Returns whether `peer` has an inbound consensus connection.
     pub(crate) fn hears(&self, peer: NodeId) -> bool {
         self.waiting().current.contains_key(&(peer, Purpose::Consensus))
     }
 
-    /// Revokes the connections of this peer: they can deliver nothing more.
+    /// Revokes all connections of `peer`, so that they deliver no more frames.
     pub(crate) fn revoke(&self, peer: NodeId) {
         let mut waiting = self.waiting();
         waiting.current.retain(|(from, _), _| *from != peer);
         waiting.budgets.retain(|(from, _), _| *from != peer);
     }
 
-    /// Moves all queued arrivals to `items`. If there are none, the task is woken when the next one comes.
+    /// Moves all queued events to `items`, which must be empty. If nothing is queued, registers the task's waker.
     pub(crate) fn take(&self, items: &mut VecDeque<Item>, cx: &Context<'_>) {
         let mut waiting = self.waiting();
         if waiting.items.is_empty() {
@@ -92,7 +93,7 @@ impl Inbox {
                 none => *none = Some(cx.waker().clone()),
             }
         } else {
-            // Swaps the buffers, so that neither is allocated again.
+            // Swapping reuses both allocations.
             std::mem::swap(&mut waiting.items, items);
         }
     }
@@ -112,7 +113,7 @@ impl Inbox {
     }
 }
 
-/// The sending half for one connection.
+/// The handle through which a connection delivers frames to the [`Inbox`].
 #[derive(Debug)]
 pub(crate) struct InboxSender {
     inbox: Arc<Inbox>,
@@ -123,7 +124,7 @@ pub(crate) struct InboxSender {
 }
 
 impl InboxSender {
-    /// Delivers frames. Returns `false`, and delivers nothing, if a newer connection has replaced this one.
+    /// Delivers frames. Returns `false`, and delivers nothing, if this connection was revoked.
     pub(crate) fn deliver(&self, frames: &mut Vec<Frame>) -> bool {
         let waiting = self.inbox.waiting();
         if waiting.current.get(&(self.from, self.purpose)) != Some(&self.connection) {
@@ -141,7 +142,7 @@ impl InboxSender {
         true
     }
 
-    /// Waits until the budget has room.
+    /// Waits until the budget has free capacity.
     pub(crate) async fn room(&self) {
         loop {
             let room = self.budget.room.notified(); // registered before the check, so that no notification is lost
@@ -163,7 +164,7 @@ impl Drop for InboxSender {
     }
 }
 
-/// The bytes of one peer and purpose that the node has not taken yet.
+/// The memory budget of a peer and purpose: counts the bytes that the node has not taken yet.
 #[derive(Debug)]
 struct Budget {
     held: AtomicUsize,

@@ -1,9 +1,9 @@
-//! TCP between the members of a quorate cluster: framed, checked, bounded. [`Tcp`] is a
+//! TCP transport for the members of a quorate cluster, with checksummed frames and bounded memory. [`Tcp`] implements
 //! [`Transport`](consensus_api::Transport).
 //!
-//! With TLS (feature `tls`) it encrypts, and members authenticate each other by certificates. With a [`Secret`], only nodes that know it
-//! can connect. Without either, the handshake only prevents accidental connections between clusters; it does not stop an attacker: use a
-//! network you trust.
+//! TLS (feature `tls`) adds encryption and mutual authentication by certificates. With a [`Secret`], only nodes that know the secret can
+//! connect. Without either, the handshake only prevents accidental connections between clusters and does not stop an attacker: use a
+//! trusted network.
 //!
 //! # Overview
 //!
@@ -22,9 +22,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! **Connections.** Each node dials every other node and sends on the connection that it dialled. Only the answer to its hello and pongs
-//! come back there. So there is one connection per direction for the lanes control and data, control first. A second one, dialled on
-//! demand, carries the lane bulk, so that it does not delay the others.
+//! **Connections.** Each node dials every other node and sends on the connection that it dialled. Only the handshake response and pongs
+//! come back on that connection. So there is 1 connection per direction for the control and data lanes, with priority for control. A second
+//! connection, dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
 //!
 //! ```text
 //!             ┌───────────── node 1 ─────────────┐                 ┌──── node 2 ────┐
@@ -37,27 +37,27 @@
 //! allocated, and a large payload reaches the node in the buffer it was read into. The first invalid frame closes the connection, and the
 //! reason is logged. `docs/wire-format.md` specifies every byte.
 //!
-//! **Handshake.** Both sides state their cluster, node, engine, store, incarnation and protocol versions. If these do not fit, the
-//! accepting node refuses with a reason. Both nodes report it once as [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused), and then at
-//! growing intervals while it continues. The dialling node retries with backoff. [`Transport::peers`](consensus_api::Transport::peers)
-//! shows the state of each connection.
+//! **Handshake.** Both sides send their cluster, node, engine, store, incarnation and protocol versions. On a mismatch the accepting node
+//! refuses with a reason. Both nodes report [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused) at once, and then at growing
+//! intervals while the mismatch lasts. The dialling node retries with backoff. [`Transport::peers`](consensus_api::Transport::peers) shows
+//! the state of each connection.
 //!
 //! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node gets
-//! [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected) frames
-//! to that peer are refused, because they would be stale when delivered. The loss of a bulk connection is not reported: the node requests
-//! again what it carried. A new connection delivers nothing before its predecessor is revoked. A connection on which even pings are not
-//! answered is closed.
+//! [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
+//! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are refused, because they would be stale when
+//! delivered. The loss of a bulk connection is not reported: the node requests the lost data again. A new connection delivers nothing before
+//! its predecessor is revoked. A connection whose pings get no response is closed.
 //!
-//! **Bounds.** Each outbox is bounded in bytes per lane; a full one refuses frames. The inbox is bounded in bytes per peer and purpose; a
-//! full one stops the reader, and the backpressure in the end fills the sender's outbox. Connections without a finished handshake are
+//! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is bounded in bytes per peer and purpose; a
+//! full inbox stops the reader, and the backpressure eventually fills the sender's outbox. Connections without a finished handshake are
 //! bounded in number, time and bytes.
 //!
 //! # Modules
 //!
-//! * Byte forms: `frame`, `hello`; reading: `decoder`; writing: `batch`.
-//! * Tasks: `dialer` (one per outgoing connection), `acceptor` (one), `reader` (one per incoming connection).
+//! * Encodings: `frame`, `hello`; reading: `decoder`; writing: `batch`.
+//! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound connection).
 //! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their addresses: `links`, `peer_addresses`, `resolver`.
-//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `secret`, `tls`. Rate of log lines: `log_throttle`.
+//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `log_throttle`.
 
 mod acceptor;
 mod backoff;

@@ -18,7 +18,7 @@ use crate::peers::Peers;
 use crate::registry::Registry;
 use crate::resolver::Resolver;
 
-/// A link to each peer. Its tasks end with it.
+/// The outboxes and dialer tasks of all peers. Dropping `Links` aborts all tasks of the transport.
 #[derive(Debug)]
 pub(crate) struct Links {
     registry: Arc<Registry>,
@@ -27,11 +27,12 @@ pub(crate) struct Links {
     by_peer: BTreeMap<NodeId, Link>,
     /// The addresses that this node was configured with.
     given: Peers,
-    /// Tells the acceptor which peers' connections must end.
+    /// Notifies the acceptor of removed peers, whose connections must be closed.
     forgotten: UnboundedSender<NodeId>,
     tasks: JoinSet<()>,
 }
 
+/// The addresses, outboxes and dialer tasks of a peer.
 #[derive(Debug)]
 struct Link {
     addresses: Arc<PeerAddresses>,
@@ -54,12 +55,12 @@ impl Links {
         links
     }
 
-    /// Spawns a task that ends with the links.
+    /// Spawns a task that is aborted when `Links` is dropped.
     pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn_on(task.in_current_span(), &self.runtime);
     }
 
-    /// Sets the address of a peer. If the peer does not answer there, its configured address is tried too.
+    /// Sets a peer's address from the membership. The peer's configured address remains a fallback.
     pub(crate) fn set_address(&mut self, peer: NodeId, address: &str) {
         match self.by_peer.get(&peer) {
             Some(link) => link.addresses.set(address),
@@ -67,6 +68,7 @@ impl Links {
         }
     }
 
+    /// Stores an address hint for `peer`, and starts to dial a peer that is new.
     pub(crate) fn suggest_address(&mut self, peer: NodeId, address: &str) {
         match self.by_peer.get(&peer) {
             Some(link) => link.addresses.suggest(address),
@@ -74,7 +76,7 @@ impl Links {
         }
     }
 
-    /// Starts to dial a peer, unless it is this node itself.
+    /// Starts to dial `peer`, unless `peer` is this node.
     fn add(&mut self, peer: NodeId, addresses: PeerAddresses) {
         if peer == self.registry.identity.node {
             return;
@@ -97,10 +99,10 @@ impl Links {
         };
         let dialers = [dial(Purpose::Consensus, &consensus), dial(Purpose::Bulk, &bulk)];
         self.by_peer.insert(peer, Link { addresses, consensus, bulk, dialers });
-        while self.tasks.try_join_next().is_some() {} // those of removed peers
+        while self.tasks.try_join_next().is_some() {} // reaps the dialers of removed peers
     }
 
-    /// The addresses that this node was configured with.
+    /// Returns the addresses that this node was configured with.
     pub(crate) const fn given(&self) -> &Peers {
         &self.given
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The wait before an event is logged a second time; it doubles from there.
+/// Initial interval between log lines of the same subject; doubles with each line.
 const WAIT_MIN: Duration = Duration::from_secs(60);
-/// The longest wait. An event that did not recur for this long counts as new.
+/// Maximum interval between log lines. An event that did not recur for this duration counts as new.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Decides which events are logged. The first one is logged at once; repetitions after one minute, two, four, and finally every hour.
+/// Rate limiter for log lines, by subject. The first event is logged at once; repetitions after 1, 2, 4, ... minutes, and finally hourly.
 #[derive(Debug)]
 pub(crate) struct LogThrottle<K> {
     logged: HashMap<K, Logged>,
@@ -22,17 +22,17 @@ pub(crate) struct LogThrottle<K> {
 struct Logged {
     last: Instant,
     wait: Duration,
-    /// Repetitions since then that were not logged.
+    /// Number of repetitions suppressed since `last`.
     withheld: u64,
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
-    /// Remembers at most this many subjects. While all of them are recent, events of further subjects are not logged at all.
+    /// Creates a throttle for at most `subjects_max` subjects. While all of them are recent, events of further subjects are not logged.
     pub(crate) fn new(subjects_max: usize) -> Self {
         Self { logged: HashMap::new(), subjects_max }
     }
 
-    /// Whether to log the event now. If so, returns how many repetitions were withheld since the last log line.
+    /// Returns `Some` if the event should be logged now, with the number of repetitions suppressed since the last log line.
     pub(crate) fn may_log(&mut self, subject: K) -> Option<u64> {
         self.may_log_at(subject, Instant::now())
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_continues_is_logged_ever_less_often() {
+    fn repeated_event_is_logged_at_growing_intervals() {
         let mut throttle = LogThrottle::new(8);
         let begin = Instant::now();
         let logged: Vec<_> = (0..7_300)
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_long_over_is_news() {
+    fn event_after_long_gap_resets_interval() {
         let mut throttle = LogThrottle::new(8);
         let begin = Instant::now();
         throttle.may_log_at(1, begin);

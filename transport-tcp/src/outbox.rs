@@ -9,14 +9,14 @@ use tokio::sync::Notify;
 use crate::config::TcpConfig;
 use crate::frame::{HEADER_BYTES, MESSAGE_BYTES_MAX};
 
-/// The cost of a queued frame besides its parts, so that empty frames are bounded too.
+/// Memory overhead of a queued frame besides its head and body, so that empty frames are bounded too.
 const FRAME_COST_BYTES: usize = HEADER_BYTES + size_of::<Frame>();
 const LANES: usize = 3;
-/// The control lane always holds this much, so that one large message of an engine's step does not push out the others.
+/// Minimum capacity of the control lane, so that a large message does not displace the other messages of the same engine step.
 const CONTROL_QUEUE_BYTES_MIN: usize = 64 << 10;
 const LANES_BY_URGENCY: [Lane; LANES] = [Lane::Control, Lane::Data, Lane::Bulk];
 
-/// A queue per lane, bounded in bytes, between the node and the task that writes.
+/// The send queues between the node and a dialer: 1 queue per lane, bounded in bytes.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     waiting: Mutex<Waiting>,
@@ -25,12 +25,13 @@ pub(crate) struct Outbox {
     bytes_max: [usize; LANES],
 }
 
+/// The mutable state of an [`Outbox`].
 #[derive(Debug)]
 struct Waiting {
     lanes: [Queue; LANES],
     ping: bool,
-    /// Until the first attempt has ended, frames are queued. While the peer is unreachable they are refused, because they would arrive
-    /// stale.
+    /// The connection state. Frames are queued until the first attempt to connect has ended. While the peer is unreachable, frames are
+    /// refused, because they would arrive stale.
     reach: ConnectionState,
     /// The largest frame that the peer accepts.
     frame_bytes_max: usize,
@@ -67,8 +68,8 @@ impl Outbox {
         }
     }
 
-    /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait for an answer to it. The node may still
-    /// think the peer reachable, because it received a frame after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
+    /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait for a response. The node may still consider
+    /// the peer reachable, because a frame arrived after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
     pub(crate) fn try_push(&self, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let mut waiting = self.waiting();
         if frame.len() > waiting.frame_bytes_max {
@@ -79,7 +80,7 @@ impl Outbox {
         }
         let queue = &mut waiting.lanes[lane as usize];
         let bytes = queue.bytes + FRAME_COST_BYTES + frame.len();
-        // An empty queue accepts any frame of valid size; otherwise a large one could never be sent.
+        // An empty queue accepts any frame of valid size; otherwise a large frame could never be sent.
         if bytes > self.bytes_max[lane as usize] && !queue.frames.is_empty() {
             return Err(SendError::Full);
         }
@@ -98,15 +99,14 @@ impl Outbox {
         self.ready.notify_one();
     }
 
-    /// Waits until the outbox is not empty, and takes nothing.
+    /// Waits until a frame or a ping is queued.
     pub(crate) async fn filled(&self) {
         while self.waiting().is_empty() {
             self.ready.notified().await;
         }
     }
 
-    /// Waits until the outbox is not empty, and takes the most urgent frames: up to `bytes_max`, but at least one. Returns whether a ping
-    /// is due.
+    /// Waits until the outbox is not empty, and takes frames in priority order until `bytes_max` is reached. Returns whether a ping is due.
     pub(crate) async fn take(&self, frames: &mut Vec<(Lane, Frame)>, bytes_max: usize) -> bool {
         self.filled().await;
         let mut waiting = self.waiting();
@@ -125,7 +125,7 @@ impl Outbox {
         std::mem::take(&mut waiting.ping)
     }
 
-    /// The peer is reachable and accepts frames up to this size. Queued frames stay, unless they are too large.
+    /// Marks the peer as reachable, with its frame size limit. Drops the queued frames that exceed the limit.
     pub(crate) fn open(&self, frame_bytes_max: usize) {
         let mut waiting = self.waiting();
         waiting.reach = ConnectionState::Open;
@@ -142,7 +142,7 @@ impl Outbox {
         waiting.lanes = Default::default();
     }
 
-    /// Drops all queued frames and refuses new ones until [`open`](Self::open). Returns whether the outbox was not closed before.
+    /// Drops all queued frames and refuses new frames until [`open`](Self::open). Returns `false` if the outbox was already closed.
     pub(crate) fn close(&self) -> bool {
         let before = std::mem::replace(&mut self.waiting().reach, ConnectionState::Closed);
         self.clear();

@@ -1,4 +1,4 @@
-//! [`PeerAddresses`]: the possible addresses of a peer, the last good one, and why the peer is unreachable.
+//! [`PeerAddresses`]: the candidate addresses of a peer, the last working address, and the current outage.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The possible addresses of a peer. Any of them may be the newest: the one in the members' log; the one that this node was configured with
-/// at its start, for example after all machines have moved; and the last hint, such as of discovery.
+/// The candidate addresses of a peer: from the membership in the log, from this node's configuration, and from the last hint, such as by
+/// discovery. Any candidate may be the newest; the configured address is, for example, after all machines have moved.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Sources {
     log: Option<Arc<str>>,
@@ -15,19 +15,22 @@ pub(crate) struct Sources {
     suggested: Option<Arc<str>>,
 }
 
+/// The addresses and the reachability of a peer, shared by its 2 dialers.
 #[derive(Debug)]
 pub(crate) struct PeerAddresses {
     sources: watch::Sender<Sources>,
     contact: Mutex<Contact>,
 }
 
+/// The outcome of the recent attempts to connect to a peer.
 #[derive(Debug, Default)]
 struct Contact {
-    /// The address at which the peer answered last.
+    /// The address at which the peer last responded.
     address: Option<Arc<str>>,
     outage: Option<Outage>,
 }
 
+/// A period in which a peer is unreachable.
 #[derive(Debug)]
 struct Outage {
     since: Instant,
@@ -36,7 +39,7 @@ struct Outage {
 }
 
 impl Sources {
-    /// Each address once, the one from the log first.
+    /// Returns the distinct addresses, starting with the address from the log.
     fn all(&self) -> Vec<Arc<str>> {
         let mut all = Vec::new();
         for address in [&self.log, &self.configured, &self.suggested].into_iter().flatten() {
@@ -49,12 +52,12 @@ impl Sources {
 }
 
 impl PeerAddresses {
-    /// Of a peer whose address was configured at this node's start.
+    /// Creates the addresses of a peer that is known from this node's configuration.
     pub(crate) fn configured(address: &str) -> Self {
         Self::new(Sources { log: None, configured: Some(address.into()), suggested: None })
     }
 
-    /// Of a peer whose address came from the log, and may have been configured too.
+    /// Creates the addresses of a peer that is known from the log, and possibly from the configuration too.
     pub(crate) fn from_log(address: &str, configured: Option<&str>) -> Self {
         Self::new(Sources {
             log: Some(address.into()),
@@ -67,7 +70,7 @@ impl PeerAddresses {
         Self { sources: watch::Sender::new(sources), contact: Mutex::default() }
     }
 
-    /// Takes the address from the log. The dialers are notified, unless the peer answered there last.
+    /// Sets the address from the log. Notifies the dialers, unless that address is already in use.
     pub(crate) fn set(&self, address: &str) {
         let current = self.address();
         self.sources.send_if_modified(|sources| {
@@ -83,7 +86,7 @@ impl PeerAddresses {
         });
     }
 
-    /// Takes a hint. The dialers are not notified, so a wrong one ends no connection; they use it at their next attempt.
+    /// Stores a hint for the next attempt to connect. The dialers are not notified, so a wrong hint closes no connection.
     pub(crate) fn suggest(&self, address: &str) {
         self.sources.send_if_modified(|sources| {
             sources.suggested = Some(address.into());
@@ -91,12 +94,12 @@ impl PeerAddresses {
         });
     }
 
-    /// Changes whenever the dialers should try other addresses.
+    /// Returns a receiver that changes whenever the dialers should switch addresses.
     pub(crate) fn watch(&self) -> watch::Receiver<Sources> {
         self.sources.subscribe()
     }
 
-    /// The addresses to dial, beginning with the one that answered last.
+    /// Returns the addresses to dial, starting with the last working address.
     pub(crate) fn candidates(&self, sources: &Sources) -> Vec<Arc<str>> {
         let mut all = sources.all();
         let answered = self.contact().address.clone();
@@ -104,27 +107,28 @@ impl PeerAddresses {
         all
     }
 
+    /// Returns the last working address, or else the first candidate.
     pub(crate) fn address(&self) -> Arc<str> {
         let answered = self.contact().address.clone();
         answered.or_else(|| self.sources.borrow().all().into_iter().next()).unwrap_or_default()
     }
 
-    /// All addresses, for log lines.
+    /// Returns all addresses, formatted for log lines.
     pub(crate) fn all(&self) -> String {
         self.sources.borrow().all().join(" or ")
     }
 
-    /// The peer has answered at this address.
+    /// Records the address at which the peer has responded.
     pub(crate) fn answered_at(&self, address: &Arc<str>) {
         self.contact().address = Some(Arc::clone(address));
     }
 
-    /// The peer is reachable. Returns how long it was not, if that was reported.
+    /// Records that the peer is reachable. Returns the duration of the outage, if the outage was reported.
     pub(crate) fn end_outage(&self) -> Option<Duration> {
         self.contact().outage.take().filter(|outage| outage.is_reported).map(|outage| outage.since.elapsed())
     }
 
-    /// The peer is unreachable. Returns whether that has lasted for `patience` and was not reported yet.
+    /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has lasted for `report_after`.
     pub(crate) fn note_outage(&self, reason: String, patience: Duration) -> bool {
         let mut contact = self.contact();
         let new = || Outage { since: Instant::now(), reason: Arc::default(), is_reported: false };
@@ -135,7 +139,7 @@ impl PeerAddresses {
         is_news
     }
 
-    /// Why the peer is unreachable, if that was reported.
+    /// Returns the reason for the current outage, if the outage was reported.
     pub(crate) fn problem(&self) -> Option<Arc<str>> {
         self.contact()
             .outage

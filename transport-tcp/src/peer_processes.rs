@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use consensus_api::{Incarnation, StoreId};
 
-/// Earlier incarnations remembered of each peer.
+/// Number of replaced incarnations that are remembered per peer.
 const PAST_INCARNATIONS_MAX: usize = 8;
 
 /// The incarnations of a peer that have connected to this node.
@@ -14,11 +14,11 @@ const PAST_INCARNATIONS_MAX: usize = 8;
 pub(crate) struct PeerProcesses {
     current: Arc<PeerProcess>,
     past: VecDeque<Incarnation>,
-    /// The disk that the membership records for this peer, if any.
+    /// The store ID that the membership records for this peer, if any.
     recorded_store: Option<StoreId>,
 }
 
-/// An admitted incarnation. Each of its connections holds a reference while it lasts.
+/// An admitted incarnation. Each of its open connections holds a reference.
 #[derive(Debug)]
 pub(crate) struct PeerProcess {
     incarnation: Incarnation,
@@ -31,7 +31,7 @@ impl PeerProcess {
         Arc::new(Self { incarnation, store, has_sent: AtomicBool::new(false) })
     }
 
-    /// A frame came after the handshake. Its sender has read this node's answer, so it was alive then.
+    /// Records data received after the handshake, which proves that the process was alive when this node responded to its hello.
     pub(crate) fn sent_a_frame(&self) {
         self.has_sent.store(true, Ordering::Relaxed);
     }
@@ -42,12 +42,12 @@ impl PeerProcesses {
         Self { current: PeerProcess::new(first, store), past: VecDeque::new(), recorded_store: None }
     }
 
-    /// Sets the disk that the membership records for this peer, if any.
+    /// Sets the store ID that the membership records for this peer, if any.
     pub(crate) const fn set_store(&mut self, store: Option<StoreId>) {
         self.recorded_store = store;
     }
 
-    /// Whether another incarnation has replaced this one.
+    /// Returns whether another incarnation has replaced `process`.
     pub(crate) fn have_replaced(&self, process: Incarnation) -> bool {
         self.past.contains(&process)
     }
@@ -56,12 +56,12 @@ impl PeerProcesses {
         self.current.incarnation == process
     }
 
-    /// Forgets that this incarnation was replaced, because it still answers at the peer's address.
+    /// Clears the record that `process` was replaced, because `process` still responds at the peer's address.
     pub(crate) fn reinstate(&mut self, process: Incarnation) {
         self.past.retain(|past| *past != process);
     }
 
-    /// Admits the current incarnation, or one that may replace it.
+    /// Admits `process` if it is the current incarnation or may replace the current incarnation. Returns `None` to refuse.
     pub(crate) fn admit(&mut self, process: Incarnation, store: StoreId) -> Option<Arc<PeerProcess>> {
         if process != self.current.incarnation {
             if !self.may_replace(process, store) {
@@ -75,20 +75,20 @@ impl PeerProcesses {
         Some(Arc::clone(&self.current))
     }
 
-    /// Whether this incarnation may replace the current one:
+    /// Returns whether `process` may replace the current incarnation:
     ///
-    /// | its disk | its history | may replace |
+    /// | its store | condition | may replace |
     /// |---|---|---|
-    /// | the same | new | Yes: the peer has restarted, even if the old connection still seems alive. The registry has refused a clone before. |
-    /// | the same | replaced before | Only if the current one is gone and never sent a frame: else two run on copies of a disk. |
-    /// | another | its disk is recorded | Yes: the current one may use the id by mistake, and have connected while the peer was away. |
-    /// | another | its disk is not recorded | Only if the current one has no connection. It may itself use the id by mistake. |
+    /// | the same | new incarnation | Yes: the peer has restarted, even if the old connection seems alive. `Registry` has already refused clones. |
+    /// | the same | replaced before | Only if the current incarnation is disconnected and never sent a frame. Otherwise 2 processes run on copies of a disk. |
+    /// | another | store is recorded | Yes: the current incarnation may use the node ID by mistake, and have connected while the peer was down. |
+    /// | another | store is not recorded | Only if the current incarnation has no connection. `process` may use the node ID by mistake. |
     fn may_replace(&self, process: Incarnation, store: StoreId) -> bool {
         let is_connected = Arc::strong_count(&self.current) > 1;
         if store != self.current.store {
             return !is_connected || self.recorded_store == Some(store);
         }
-        // The current incarnation may have died right after its hello, which then arrived later than that of its successor. Such a
+        // The current incarnation may have died right after sending its hello, which then arrived after the hello of its successor. Such a
         // connection ends without another frame.
         let was_dead = !is_connected && !self.current.has_sent.load(Ordering::Relaxed);
         !self.have_replaced(process) || was_dead

@@ -6,7 +6,7 @@ use consensus_api::NodeId;
 
 /// The address of every member, as `host:port`. Names are resolved again for each connection.
 ///
-/// Any list of ids and addresses converts into it:
+/// Any list of node IDs and addresses converts into `Peers`:
 ///
 /// ```
 /// use quorate_transport_tcp::Peers;
@@ -17,7 +17,7 @@ use consensus_api::NodeId;
 pub struct Peers(BTreeMap<NodeId, String>);
 
 impl Peers {
-    /// The address of a node, if known.
+    /// Returns the address of a node, if known.
     pub fn address(&self, node: impl Into<NodeId>) -> Option<&str> {
         self.0.get(&node.into()).map(String::as_str)
     }
@@ -32,7 +32,7 @@ impl Peers {
         self.0.remove(&node.into());
     }
 
-    /// All nodes and their addresses, by id.
+    /// Returns all nodes and their addresses, ordered by node ID.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.0.iter().map(|(id, address)| (*id, address.as_str()))
     }

@@ -1,4 +1,4 @@
-//! [`Reader`]: the task that reads from one peer.
+//! [`Reader`]: the task that reads an inbound connection.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use crate::inbox::InboxSender;
 use crate::peer_processes::PeerProcess;
 use crate::registry::Registry;
 
+/// Reads the frames of an inbound connection into the inbox, and responds to pings.
 #[derive(Debug)]
 pub(crate) struct Reader {
     registry: Arc<Registry>,
@@ -35,7 +36,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Revokes an older connection from this peer for this purpose.
+    /// Creates the reader, and revokes the peer's previous connection for the same purpose.
     pub(crate) fn new(
         socket: Socket,
         handshake: Handshake,
@@ -74,7 +75,7 @@ impl Reader {
             if let Err(close_reason) = self.deliver().await {
                 return close_reason;
             }
-            // The idle timeout runs only while this node reads: if the node is slow to take frames, its peer is not silent.
+            // The idle timeout runs only while this node reads, so that local backpressure does not count against the peer.
             tokio::select! {
                 biased;
                 read = self.decoder.fill(&mut self.socket) => match read {
@@ -90,7 +91,7 @@ impl Reader {
         }
     }
 
-    /// Delivers all complete frames, and waits if the node has too many already.
+    /// Delivers all complete frames and responds to pings, and then waits until the inbox has capacity.
     async fn deliver(&mut self) -> Result<(), CloseReason> {
         let decoded = loop {
             match self.decoder.next() {
@@ -101,7 +102,7 @@ impl Reader {
                 Err(error) => break Err(error),
             }
         };
-        // Frames before the damaged one are valid.
+        // The frames before a corrupt frame are valid.
         if !self.frames.is_empty() && !self.inbox_sender.deliver(&mut self.frames) {
             return Err(CloseReason::Superseded);
         }

@@ -1,7 +1,7 @@
-//! [`Refusal`]: why two nodes cannot connect, and its byte form.
+//! [`Refusal`]: why two nodes cannot connect, and its encoding.
 //!
 //! ```text
-//!  0  u8  the reason, by number
+//!  0  u8  the reason code
 //!  1  ..  the reason, as text (UTF-8)
 //! ```
 
@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::frame::FrameError;
 
-/// Why two nodes cannot connect. The messages name both, so that they read the same on either side.
+/// The reason why two nodes cannot connect. The messages name both nodes, so that they read the same on either side.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Refusal {
     #[error(
@@ -75,7 +75,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// The number on the wire, also used to recognise repetitions.
+    /// Returns the reason code on the wire, which is also the key for throttling reports.
     pub(crate) const fn code(&self) -> u8 {
         match self {
             Self::Version { .. } => 1,
@@ -101,7 +101,7 @@ impl Refusal {
     }
 }
 
-/// The kind for a number on the wire. Later versions may add numbers.
+/// Maps a reason code to its kind. Later versions may add codes.
 pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
     match code {
         1 => PeerRefusalKind::Version,
@@ -119,8 +119,7 @@ pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
     }
 }
 
-/// Reads a refusal: the reason by number and as text. The text comes from the network, so control characters, which could garble a log or
-/// a terminal, are removed.
+/// Decodes a refusal into its code and text. The text is untrusted, so control characters, which could garble a log or a terminal, are removed.
 pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<(u8, String), FrameError> {
     let (&code, words) = bytes.split_first().ok_or(FrameError::Malformed { what: "refusal" })?;
     Ok((code, String::from_utf8_lossy(words).chars().filter(|c| !c.is_control()).collect()))

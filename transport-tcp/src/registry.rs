@@ -1,4 +1,4 @@
-//! [`Registry`]: this node's identity, its peers, and which problems were reported to the operator.
+//! [`Registry`]: the state that all tasks of a transport share. Admits peers and throttles reports to the operator.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -21,13 +21,14 @@ use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
 use crate::security::Security;
 
-/// The bounds of remembered reports about peers and about others. They are separate, because anyone can invent node ids.
+/// Maximum number of throttled subjects for peers. Unknown nodes have a separate limit, because anyone can forge node IDs.
 const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
 const REPORTS_OF_LISTENER_MAX: usize = 8;
-/// How long a process has to prove that it still runs. A member that has moved from a dead machine waits this long.
+/// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The node's identity, configuration and knowledge of its peers, shared by all tasks of a transport.
 #[derive(Debug)]
 pub(crate) struct Registry {
     pub(crate) identity: Identity,
@@ -39,30 +40,31 @@ pub(crate) struct Registry {
     memory: Mutex<Memory>,
 }
 
+/// The mutable state of a [`Registry`].
 #[derive(Debug)]
 struct Memory {
     /// Each peer, with the last refusal between it and this node, unless they have connected since.
     peers: BTreeMap<NodeId, Option<PeerRefusal>>,
     /// Refusals between this node and its peers, by reason.
     refusals: LogThrottle<(NodeId, u8)>,
-    /// The same for nodes that are no peers.
+    /// Refusals of nodes that are not peers, by reason.
     refusals_of_others: LogThrottle<(NodeId, u8)>,
-    /// Callers dropped before they sent a hello.
+    /// Inbound connections that were closed before a hello, by source address and cause.
     callers: LogThrottle<(IpAddr, &'static str)>,
     /// Problems of the listener that no single caller causes.
     listener: LogThrottle<&'static str>,
     /// Closed connections of peers, by cause.
     closings: LogThrottle<(NodeId, &'static str)>,
-    /// Peers whose process was admitted again after another had replaced it.
+    /// Peers whose process was admitted again after another process had replaced it.
     returns: LogThrottle<NodeId>,
     processes: HashMap<NodeId, PeerProcesses>,
-    /// The address of the process of each peer that was admitted last.
+    /// The address of each peer's most recently admitted process.
     admitted_from: HashMap<NodeId, Arc<str>>,
-    /// The process of each peer that this node has dialled last.
+    /// Each peer's process on the most recent outbound connection.
     dialled: HashMap<NodeId, Arc<DialledProcess>>,
-    /// The process of each peer that has called last.
+    /// Each peer's incarnation on the most recent inbound connection.
     incarnations: HashMap<NodeId, watch::Sender<Option<Incarnation>>>,
-    /// The disks that the membership records.
+    /// The store IDs that the membership records.
     stores: HashMap<NodeId, StoreId>,
 }
 
@@ -90,6 +92,7 @@ impl Registry {
         Self { identity, options, security, inbox, port, memory: Mutex::new(memory) }
     }
 
+    /// Builds this node's hello for a connection with `to`.
     pub(crate) fn hello(&self, to: NodeId, purpose: Purpose) -> io::Result<Hello> {
         let hello = Hello { port: self.port, ..Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX) };
         Ok(match self.security.nonce()? {
@@ -98,7 +101,7 @@ impl Registry {
         })
     }
 
-    /// Whether a caller with this hello may connect.
+    /// Negotiates with an inbound hello, and checks that its sender is a known peer.
     pub(crate) fn admit(&self, theirs: &Hello, mine: &Hello) -> Result<Agreement, Refusal> {
         let agreement = theirs.agree(mine)?;
         if !self.knows(theirs.from) {
@@ -107,13 +110,13 @@ impl Registry {
         Ok(agreement)
     }
 
-    /// Admits the process of a caller that has passed all other checks.
+    /// Admits the process behind an inbound connection that has passed all other checks. Refuses clones and duplicate node IDs.
     pub(crate) async fn admit_process(
         &self,
         theirs: &Hello,
         source: SocketAddr,
     ) -> Result<Arc<PeerProcess>, Refusal> {
-        // The source port of a connection tells an operator little.
+        // The listening port identifies a process better than the connection's source port.
         let port = if theirs.port == 0 { source.port() } else { theirs.port };
         let address: Arc<str> = SocketAddr::new(source.ip().to_canonical(), port).to_string().into();
         match self.running_original(theirs).await {
@@ -125,8 +128,8 @@ impl Registry {
         }
     }
 
-    /// The process that runs on the caller's store at the peer's address. A restart and a clone send the same hello, so only a probe of
-    /// that process tells them apart. `None` without a probe if the caller is admitted in any case.
+    /// Returns the live process at the peer's address that has the same store as `theirs`, if any. A restart and a clone send the same hello,
+    /// so only a probe of that process distinguishes them. Returns `None` without a probe if the probe cannot affect the admission.
     async fn running_original(&self, theirs: &Hello) -> Option<Arc<DialledProcess>> {
         let dialled = {
             let memory = self.memory();
@@ -143,6 +146,7 @@ impl Registry {
         dialled.is_running(wait_max).await.then_some(dialled)
     }
 
+    /// Makes the sender of `theirs` the peer's current process, or refuses the sender. `is_original` means that a probe found it alive.
     fn replace_process(
         &self,
         theirs: &Hello,
@@ -174,7 +178,7 @@ impl Registry {
         if let Some(known) = memory.incarnations.get(&peer).filter(|_| !returns) {
             known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
         }
-        // Once may be a delayed hello. Two processes that take turns must be reported.
+        // A single return may be a delayed hello. Two processes that keep replacing each other must be reported.
         let report = if returns { memory.returns.may_log(peer) } else { None };
         drop(memory);
         if let Some(withheld) = report {
@@ -184,8 +188,8 @@ impl Registry {
         Ok(process)
     }
 
-    /// A peer, or a node that claims to be one, was refused or refused this node. Shown in the status, and reported to the node and its
-    /// operator at growing intervals.
+    /// Records a refusal in either direction between this node and `peer`. The refusal shows in the status, and is reported to the node at
+    /// growing intervals.
     pub(crate) fn refused(&self, peer: NodeId, code: u8, reason: &str) {
         if let Some(refusal) = self.memory().peers.get_mut(&peer) {
             *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
@@ -193,7 +197,7 @@ impl Registry {
         self.report_refusal(peer, code, reason);
     }
 
-    /// Like [`refused`](Self::refused), but the status of the connection to the peer does not change.
+    /// Reports a refusal to the node at growing intervals, without changing the status of the connection to `peer`.
     pub(crate) fn report_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         let mut memory = self.memory();
         let subject = (peer, code);
@@ -207,11 +211,11 @@ impl Registry {
             debug!(%peer, reason, "still refused");
             return;
         };
-        debug!(%peer, reason, withheld, "refused"); // the node logs it
+        debug!(%peer, reason, withheld, "refused"); // the node logs the event
         self.inbox.notice(TransportEvent::Refused { peer: Some(peer), reason: reason.to_owned() });
     }
 
-    /// A caller was dropped before it sent a hello. Logged per address and cause, at growing intervals.
+    /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
     pub(crate) fn dropped(&self, address: SocketAddr, cause: &'static str, reason: &dyn Display) {
         let report = self.memory().callers.may_log((address.ip(), cause));
         if let Some(withheld) = report {
@@ -221,7 +225,7 @@ impl Registry {
         }
     }
 
-    /// The listener has a problem that no single caller causes. Logged at growing intervals.
+    /// Logs a listener error that no single connection causes. Throttled per cause.
     pub(crate) fn listener_problem(&self, cause: &'static str, reason: &dyn Display) {
         let report = self.memory().listener.may_log(cause);
         if let Some(withheld) = report {
@@ -231,18 +235,18 @@ impl Registry {
         }
     }
 
-    /// An unknown caller was refused. Reported to the node and its operator at growing intervals.
+    /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
     pub(crate) fn caller_refused(&self, address: SocketAddr, cause: &'static str, reason: String) {
         let report = self.memory().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
             debug!(%address, reason, "still refused");
             return;
         };
-        debug!(%address, reason, withheld, "refused"); // the node logs it
+        debug!(%address, reason, withheld, "refused"); // the node logs the event
         self.inbox.notice(TransportEvent::Refused { peer: None, reason });
     }
 
-    /// A connection of a peer had to be closed. Logged at growing intervals.
+    /// Logs that a peer's connection was closed because of an error. Throttled per peer and cause.
     pub(crate) fn closed(&self, peer: NodeId, cause: &'static str, reason: &dyn Display) {
         let report = self.memory().closings.may_log((peer, cause));
         if let Some(withheld) = report {
@@ -252,12 +256,12 @@ impl Registry {
         }
     }
 
-    /// The peer accepted this node.
+    /// Records that `peer` accepted this node, which clears the last refusal.
     pub(crate) fn accepted(&self, peer: NodeId) {
         self.memory().peers.entry(peer).and_modify(|refusal| *refusal = None);
     }
 
-    /// This process answers at the peer's address.
+    /// Records the process that responds at the peer's address.
     pub(crate) fn set_dialled(&self, peer: NodeId, process: Arc<DialledProcess>) {
         self.memory().dialled.insert(peer, process);
     }
@@ -266,12 +270,12 @@ impl Registry {
         self.memory().peers.entry(peer).or_default();
     }
 
-    /// Changes whenever a process of this peer calls for the first time.
+    /// Returns a receiver that changes whenever a new incarnation of `peer` connects.
     pub(crate) fn starts_of(&self, peer: NodeId) -> watch::Receiver<Option<Incarnation>> {
         self.memory().incarnations.entry(peer).or_default().subscribe()
     }
 
-    /// Sets the disk that the membership records for this member, if any.
+    /// Sets the store ID that the membership records for `member`, if any.
     pub(crate) fn set_store(&self, member: NodeId, store: Option<StoreId>) {
         let stores = &mut self.memory().stores;
         match store {
@@ -293,7 +297,7 @@ impl Registry {
         self.memory().peers.contains_key(&peer)
     }
 
-    /// Why this peer was last refused or refused this node, unless they have connected since.
+    /// Returns the last refusal between this node and `peer`, unless they have connected since.
     pub(crate) fn refusal(&self, peer: NodeId) -> Option<PeerRefusal> {
         self.memory().peers.get(&peer)?.clone()
     }

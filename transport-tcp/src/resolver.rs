@@ -11,23 +11,24 @@ use async_trait::async_trait;
 use consensus_api::Address;
 use tokio::sync::oneshot;
 
-/// Resolves the addresses of peers. The default asks the system: `host:port`, a name or an IP address, with DNS and the hosts file. Your
-/// own may ask a service registry instead ([`Tcp::with_resolver`](crate::Tcp::with_resolver)).
+/// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file) on `host:port`. A custom resolver may
+/// query a service registry instead ([`Tcp::with_resolver`](crate::Tcp::with_resolver)).
 ///
-/// The system may take half a minute for a name when no name server answers. So each lookup runs in a thread of its own, one per name at
-/// a time. It delays neither other names nor the end of the process. Your own resolver should do the same, and not use
-/// [`spawn_blocking`](tokio::task::spawn_blocking): a runtime does not end before such tasks do.
+/// A system lookup may take 30 s if no name server responds. The default therefore runs each lookup on its own thread, with at most 1 lookup
+/// per name, so that a lookup delays neither other names nor process exit. A custom resolver should also avoid
+/// [`spawn_blocking`](tokio::task::spawn_blocking), because runtime shutdown waits for such tasks.
 #[async_trait]
 pub trait Resolver: Debug + Send + Sync + 'static {
-    /// The socket addresses to dial, best first. Each is tried in turn, for a quarter of a second at first and longer after failed
-    /// attempts, up to its share of [`Options::dial_wait_max`](crate::Options::dial_wait_max). Called again before every attempt to
-    /// connect, within the same timeout; so an answer is used for one connection only.
+    /// Returns the socket addresses to dial, best first. They are tried in order, each for 250 ms at first and longer after failed attempts,
+    /// up to its share of the [connect timeout](crate::TcpConfig::connect_timeout). Called before every attempt to connect, within the same
+    /// timeout; results are not cached.
     ///
     /// # Errors
     /// The cause of the failure. The attempt has then failed, and the dialer retries.
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>>;
 }
 
+/// The default resolver, which uses the OS.
 #[derive(Debug)]
 pub(crate) struct System;
 
@@ -52,7 +53,7 @@ type Lookups = BTreeMap<String, Vec<oneshot::Sender<Answer>>>;
 
 static LOOKUPS: Mutex<Lookups> = Mutex::new(BTreeMap::new());
 
-/// Looks a name up in a thread of its own, or joins the lookup of that name already under way.
+/// Looks up `name` on a new thread, or joins the lookup of `name` that is already in progress.
 async fn ask(name: String, look_up: fn(&str) -> io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
     let (sender, answer) = oneshot::channel();
     let is_first = {
@@ -82,7 +83,7 @@ async fn ask(name: String, look_up: fn(&str) -> io::Result<Vec<SocketAddr>>) -> 
     }
 }
 
-/// Removes a name, whose lookup has ended, and returns its callers.
+/// Removes the finished lookup of `name`, and returns its waiting callers.
 fn take(name: &str) -> Vec<oneshot::Sender<Answer>> {
     lookups().remove(name).unwrap_or_default()
 }
@@ -101,10 +102,10 @@ mod tests {
 
     use super::*;
 
-    /// More than a busy machine needs; only a failing test waits for it.
+    /// Generous timeout, which only a failing test reaches.
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// A name server that answers once the lock is released.
+    /// Blocks `hanging_lookup` while locked, like a name server that does not respond.
     static LET_GO: Mutex<()> = Mutex::new(());
     static LOOKUP_COUNT: AtomicUsize = AtomicUsize::new(0);
 
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_server_that_does_not_answer_holds_up_no_end() {
+    fn hanging_lookup_is_shared_and_does_not_block_shutdown() {
         let held = LET_GO.lock().unwrap();
         let (ended, end) = mpsc::channel();
         thread::spawn(move || {
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_is_none_says_so() {
+    async fn address_without_port_fails_with_remedy() {
         let error = System.resolve("node-2").await.unwrap_err().to_string();
         assert!(error.contains("it has no port; write node-2:PORT"), "{error}");
         assert_eq!(System.resolve("tcp://[::1]:7/").await.unwrap(), ["[::1]:7".parse().unwrap()]);
@@ -152,7 +153,7 @@ mod tests {
 
     #[cfg(target_os = "linux")] // where the first interface is called lo
     #[tokio::test]
-    async fn an_interface_is_found_by_its_name() {
+    async fn ipv6_scope_resolves_by_interface_name() {
         for written in ["[fe80::1%lo]:7", "fe80::1%lo:7", "[fe80::1%1]:7"] {
             let found = System.resolve(written).await.unwrap();
             assert!(

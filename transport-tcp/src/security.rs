@@ -34,7 +34,7 @@ pub(crate) struct Security {
     )
 )]
 impl Security {
-    /// Checks that the settings fit the node.
+    /// Checks that the certificate, if any, matches the node's identity.
     pub(crate) fn attach(&self, identity: &Identity) -> Result<(), TransportError> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -44,6 +44,7 @@ impl Security {
         Ok(())
     }
 
+    /// Returns a fresh nonce if a secret is configured.
     pub(crate) fn nonce(&self) -> io::Result<Option<[u8; NONCE_BYTES]>> {
         if self.secret.is_none() {
             return Ok(None);
@@ -53,7 +54,7 @@ impl Security {
         Ok(Some(nonce))
     }
 
-    /// Secures a connection to a peer, which was dialled at this address.
+    /// Runs the TLS handshake on an outbound connection to `peer` at `address`, if TLS is configured.
     pub(crate) async fn call(
         &self,
         stream: TcpStream,
@@ -69,8 +70,8 @@ impl Security {
         Ok(Socket::Plain(stream))
     }
 
-    /// Secures an accepted connection. If TLS is demanded and the caller does not use it, the plain connection is returned, so that the
-    /// handshake can refuse the caller with a reason.
+    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
+    /// protocol handshake can refuse the peer with a reason.
     pub(crate) async fn answer(&self, stream: TcpStream) -> Result<Socket, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -108,8 +109,8 @@ impl Security {
     }
 }
 
-/// Finds the refusal behind a connection that broke in the handshake: with TLS, a peer's rejection of this node's certificate shows only
-/// then.
+/// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's rejection of this node's certificate
+/// surfaces only at that point.
 pub(crate) fn explain(close_reason: CloseReason, me: NodeId, peer: NodeId) -> CloseReason {
     #[cfg(feature = "tls")]
     if let CloseReason::Io(error) = &close_reason

@@ -1,4 +1,4 @@
-//! [`Tcp`] and [`Listener`]: the public face of the transport.
+//! [`Tcp`] and [`Listener`]: the public API of the transport.
 
 mod listen_address;
 
@@ -29,20 +29,20 @@ use crate::security::Security;
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
-/// Carries frames over TCP. Dropping it ends all its tasks and closes all its sockets.
+/// The TCP implementation of [`Transport`]. Dropping the transport aborts all its tasks and closes all its sockets.
 #[derive(Debug)]
 pub struct Tcp {
     me: NodeId,
     options: TcpConfig,
     local_addr: SocketAddr,
-    /// `None` once it is attached.
+    /// `None` once the transport is attached.
     listener: Option<std::net::TcpListener>,
     security: Security,
-    /// The user's resolver, whose names may be of any kind. `None` for the system's.
+    /// A custom resolver, whose addresses may have any syntax. `None` for the system resolver.
     resolver: Option<Arc<dyn Resolver>>,
     stage: Mutex<Stage>,
     inbox: Arc<Inbox>,
-    /// Taken from the inbox, but not yet by the node.
+    /// Events taken from the inbox that the node has not polled yet.
     arrived: VecDeque<Item>,
 }
 
@@ -94,20 +94,19 @@ impl Tcp {
         Self { options: config, ..self }
     }
 
-    /// Like [`with_config`](Self::with_config), for options that are set field by field.
     #[must_use]
     pub fn with_options(self, options: Options) -> Self {
         self.with_config(options.into())
     }
 
-    /// Accepts only nodes that know this secret. Without effect once attached.
+    /// Accepts only nodes that know `secret`. Without effect once attached.
     #[must_use]
     pub fn with_secret(mut self, secret: Secret) -> Self {
         self.security.secret = Some(secret);
         self
     }
 
-    /// Encrypts, and accepts only nodes with the right certificate. Without effect once attached.
+    /// Enables mutual TLS. Without effect once attached.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(mut self, tls: &Tls) -> Self {
@@ -121,12 +120,12 @@ impl Tcp {
         Self { resolver: Some(Arc::new(resolver)), ..self }
     }
 
-    /// The address listened on.
+    /// Returns the address that the transport listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Checks that each peer's address can be dialled, and normalises it to the form that all members use.
+    /// Validates and normalises the address of each peer.
     fn check_peers(&self) -> Result<(), TransportError> {
         let Stage::Bound(peers) = &mut *self.stage() else { return Ok(()) };
         if self.resolver.is_some() {
@@ -224,7 +223,7 @@ impl Transport for Tcp {
         }
     }
 
-    /// An empty address means that each member is configured with one.
+    /// Validates and normalises an address. An empty address is valid: each member then uses its configured address for that node.
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
         if address.is_empty() || self.resolver.is_some() {
             return Ok(address.to_owned());
@@ -296,12 +295,12 @@ impl Listener {
         })
     }
 
-    /// The address listened on.
+    /// Returns the address that the listener is bound to.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// The transport of node `me`. If the peers include `me`, that is the address at which the others dial it.
+    /// Creates the transport of node `me`. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
     pub fn with_peers(self, me: impl Into<NodeId>, peers: impl Into<Peers>) -> Tcp {
         Tcp {
             me: me.into(),

@@ -17,16 +17,15 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::close_reason::CloseReason;
 use crate::refusal::Refusal;
 
-/// The protocol name (ALPN) of both sides, so that a certificate of this service is of no use with another.
+/// The ALPN protocol name, so that a certificate of this service is useless with another service.
 const APPLICATION: &[u8] = b"quorate";
 
-/// Mutual TLS between the members: each presents a certificate that is signed by an authority of the cluster and names the node. Version
-/// 1.3 only.
+/// Mutual TLS 1.3 between the members. Each member presents a certificate that names the node and is signed by a CA of the cluster.
 ///
-/// The certificate of node 2 of the cluster `orchard` is for the DNS name `node-2.orchard.quorate` ([`Tls::name_of`]), as a subject
-/// alternative name. The name is never resolved; it binds the certificate to the node. So the cluster's name may contain only letters,
-/// digits, hyphens and dots. The certificate must be valid for server and client, because every node is both. A wildcard would be valid
-/// for every node: do not issue one.
+/// The certificate of node 2 of the cluster `orchard` has the subject alternative name `node-2.orchard.quorate` ([`Tls::name_of`]). That DNS
+/// name is never resolved; it only binds the certificate to the node. The cluster's name may therefore contain only letters, digits, hyphens
+/// and dots. The certificate must be valid for server and client authentication, because every node has both roles. Do not issue a wildcard
+/// certificate, which would be valid for every node.
 ///
 /// With openssl, once per cluster, then once per node:
 ///
@@ -39,11 +38,11 @@ const APPLICATION: &[u8] = b"quorate";
 ///     -extfile <(printf "subjectAltName=DNS:node-2.orchard.quorate\nextendedKeyUsage=serverAuth,clientAuth\n")
 /// ```
 ///
-/// A clone shares the certificates: keep one to [`reload`](Self::reload) them.
+/// Clones share the certificates: keep a clone to [`reload`](Self::reload) them.
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Mutex<Shared>>,
-    /// Certificates name hosts instead of nodes.
+    /// Whether certificates name hosts instead of nodes.
     names_hosts: bool,
 }
 
@@ -71,8 +70,8 @@ struct Sides {
 }
 
 impl Tls {
-    /// From files in PEM or DER form: the node's certificate (with intermediates, if any), its private key, and the authorities that sign
-    /// certificates of this cluster. Indentation, line ends and text encoding do not matter.
+    /// Loads PEM or DER files: the node's certificate (with intermediates, if any), its private key, and the cluster's CA certificates.
+    /// Indentation, line ends and text encoding do not matter.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
@@ -88,10 +87,10 @@ impl Tls {
         Ok(Self::new(Some(files), sides))
     }
 
-    /// Like [`from_files`](Self::from_files), from memory.
+    /// Loads the certificates like [`from_files`](Self::from_files), from memory.
     ///
     /// # Errors
-    /// If one of them has the wrong content.
+    /// If a certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
         Ok(Self::new(None, Sides::parse(certificate, key, authority)?))
     }
@@ -100,15 +99,15 @@ impl Tls {
         Self { shared: Arc::new(Mutex::new(Shared { files, sides, name: None })), names_hosts: false }
     }
 
-    /// Takes certificates that name hosts instead of nodes, as those of web servers do. A node checks that a peer's certificate is for the
-    /// host name or IP address that it dialled, and admits every caller whose certificate the authorities have signed. Such a caller can
-    /// pose as any member: use an authority that signs only the members' certificates, or a shared secret as well.
+    /// Switches to certificates that name hosts instead of nodes, as with web servers. A node checks that a peer's certificate matches the
+    /// dialled host name or IP address, and admits every inbound connection whose certificate the CAs have signed. The holder of such a
+    /// certificate can impersonate any member: use a CA that signs only the members' certificates, or add a shared secret.
     #[must_use]
     pub fn naming_hosts(self) -> Self {
         Self { names_hosts: true, ..self }
     }
 
-    /// Reads the files again. New connections use their content; existing ones are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
     /// If the files are invalid or the certificates came from memory; nothing changes then.
@@ -120,10 +119,10 @@ impl Tls {
         self.take(files.load()?)
     }
 
-    /// Like [`reload`](Self::reload), from memory.
+    /// Replaces the certificates from memory. New connections use the new certificates; existing connections are not affected.
     ///
     /// # Errors
-    /// If one of them is invalid; nothing changes then.
+    /// If a certificate or the key is invalid; nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<(), TransportError> {
         self.take(Sides::parse(certificate, key, authority)?)
     }
@@ -137,12 +136,12 @@ impl Tls {
         Ok(())
     }
 
-    /// The DNS name that a node's certificate must contain.
+    /// Returns the DNS name that a node's certificate must contain.
     pub fn name_of(cluster: &ClusterName, node: NodeId) -> String {
         format!("node-{node}.{cluster}.quorate")
     }
 
-    /// Checks that the certificate is that of this node.
+    /// Checks that the certificate names this node, and records the name for later reloads.
     pub(crate) fn attach(&self, cluster: &ClusterName, me: NodeId) -> Result<(), TransportError> {
         if self.names_hosts {
             return Ok(());
@@ -154,7 +153,7 @@ impl Tls {
         Ok(())
     }
 
-    /// Secures a dialled connection; the peer's certificate must be that of the node or the host dialled.
+    /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the dialled node or host.
     pub(crate) async fn call(
         &self,
         stream: TcpStream,
@@ -184,8 +183,8 @@ impl Tls {
         }
     }
 
-    /// Secures an accepted connection. The caller must present a certificate of the cluster; its name is checked once the hello names the
-    /// node.
+    /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the cluster. [`check_peer`] checks the name
+    /// once the hello has identified the node.
     pub(crate) async fn answer(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, io::Error> {
         let called = Arc::clone(&self.shared().sides.called);
         Ok(Box::new(TlsAcceptor::from(called).accept(stream).await?.into()))
@@ -197,12 +196,12 @@ impl Tls {
     }
 }
 
-/// Whether the peer negotiated our protocol within TLS.
+/// Returns whether ALPN negotiated this transport's protocol.
 fn uses_our_protocol(stream: &TlsStream<TcpStream>) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(APPLICATION)
 }
 
-/// Checks that the peer speaks our protocol and presented the certificate of this node, if certificates name nodes.
+/// Checks the ALPN protocol and, if certificates name nodes, that the peer's certificate names `peer`.
 pub(crate) fn check_peer(
     tls: &Tls,
     stream: &TlsStream<TcpStream>,
@@ -226,7 +225,7 @@ pub(crate) fn check_peer(
     checked.map_err(|problem| Refusal::Certificate { me, peer, problem })
 }
 
-/// The refusal behind an I/O error, if there is one: the peer rejected this node's certificate, or this node the peer's.
+/// Returns the refusal behind an I/O error, if either side rejected the other side's certificate.
 pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<Refusal> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
@@ -240,7 +239,7 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
     }
 }
 
-/// The message for the operator about a caller that failed to connect; `None` if no member can be at fault.
+/// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
 pub(crate) fn complaint(error: &io::Error, me: NodeId, address: SocketAddr) -> Option<String> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {

@@ -1,4 +1,4 @@
-//! What a node keeps of what its peers sent costs what it counts.
+//! Tests that a received frame retains little more memory than its own size.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// More than a busy machine needs; only a failing test waits for it.
+/// Generous timeout, which only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn held_bytes() -> usize {
@@ -47,9 +47,9 @@ async fn next_frame(tcp: &mut Tcp) -> Frame {
     }
 }
 
-/// A small entry now and then, among much else that is answered and gone: a follower keeps the entries.
+/// Simulates a follower that keeps log entries, which arrive between short-lived large frames.
 #[tokio::test]
-async fn a_small_frame_that_is_kept_keeps_little_else() {
+async fn retained_frame_holds_little_extra_memory() {
     let (a, b) = (Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap());
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let (mut a, mut b) = (attach(a, 1, peers), attach(b, 2, peers));

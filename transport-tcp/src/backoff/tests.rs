@@ -1,9 +1,9 @@
-//! The waits grow, are spread, and can be reset.
+//! Tests of the growth, jitter and reset of `Backoff`.
 
 use super::*;
 
 #[test]
-fn waits_stay_under_a_bound_that_doubles() {
+fn delay_stays_below_doubling_bound() {
     let (min, max) = (Duration::from_millis(10), Duration::from_secs(1));
     for seed in 0..1_000 {
         let mut backoff = Backoff::new(min, max, seed);
@@ -16,7 +16,7 @@ fn waits_stay_under_a_bound_that_doubles() {
 }
 
 #[test]
-fn waits_are_spread_over_the_whole_range() {
+fn delay_is_uniformly_distributed() {
     let second = Duration::from_secs(1);
     let mut quarters = [0; 4];
     for seed in 0..1_000 {

@@ -1,4 +1,4 @@
-//! Queued frames go out together, and large parts are not copied.
+//! Tests that `Batch` coalesces frames and does not copy large parts.
 
 use std::task::{Context, Poll};
 
@@ -34,7 +34,7 @@ impl AsyncWrite for RecordingSocket {
 }
 
 #[tokio::test]
-async fn what_queued_is_one_write_and_entries_are_shared_by_all_peers() {
+async fn queued_frames_use_one_write_without_copying_large_parts() {
     let block = Bytes::from(vec![7; COPY_BYTES_MAX + 1]);
     let frames: Vec<Frame> = (0..20_u8)
         .map(|at| Frame { head: Bytes::copy_from_slice(&[at; 30]), body: Bytes::from(vec![at; 200]) })

@@ -1,4 +1,4 @@
-//! For arbitrary bytes: no panic, no frame that was not sent, no undetected damage.
+//! Tests that `Decoder` never panics, never invents a frame, and detects all corruption.
 
 use bytes::Bytes;
 use consensus_api::Lane;
@@ -16,7 +16,7 @@ fn decoder() -> Decoder {
     decoder
 }
 
-/// The header of a first frame that claims a head and a body of these lengths.
+/// Returns the header of a first frame that claims a head and a body of these lengths.
 fn claiming(version: u8, kind: Kind, (head_len, body_len): (u32, u32)) -> Header {
     let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
     Header { version, kind, flags: 1, lane: 0, head_len, body_len, group, sequence, payload_checksum }
@@ -39,7 +39,7 @@ fn encode(frames: &[Frame]) -> Vec<u8> {
     bytes
 }
 
-/// All decoded frames, and the error that ended the stream.
+/// Returns all decodable frames, and the error that ended the stream, if any.
 fn drain(decoder: &mut Decoder) -> (Vec<Frame>, Option<FrameError>) {
     let mut frames = Vec::new();
     loop {
@@ -53,7 +53,7 @@ fn drain(decoder: &mut Decoder) -> (Vec<Frame>, Option<FrameError>) {
 
 proptest! {
     #[test]
-    fn frames_come_out_as_they_went_in_however_they_are_cut(frames in frames(), cut in 1..300usize) {
+    fn frames_round_trip_with_any_read_size(frames in frames(), cut in 1..300usize) {
         let mut decoder = decoder();
         let mut out = Vec::new();
         for piece in encode(&frames).chunks(cut) {
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn a_prefix_yields_the_first_frames_and_no_others(frames in frames(), end in any::<prop::sample::Index>()) {
+    fn truncated_stream_yields_only_complete_frames(frames in frames(), end in any::<prop::sample::Index>()) {
         let bytes = encode(&frames);
         let end = end.index(bytes.len() + 1);
         let mut decoder = decoder();
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_yields_the_frames_before_it_and_an_error(
+    fn corrupted_stream_yields_earlier_frames_and_error(
         frames in frames(),
         at in any::<prop::sample::Index>(),
         mask in 1..=u8::MAX,
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic_or_take_much(bytes in vec(any::<u8>(), 0..2_000), behind_magic in any::<bool>()) {
+    fn arbitrary_bytes_never_panic_or_exceed_memory_bound(bytes in vec(any::<u8>(), 0..2_000), behind_magic in any::<bool>()) {
         for mut decoder in [decoder(), Decoder::new(BYTES_MAX)] {
             if behind_magic {
                 decoder.bytes.extend_from_slice(&MAGIC);
@@ -110,7 +110,7 @@ proptest! {
 }
 
 #[test]
-fn every_single_bit_counts() {
+fn any_flipped_bit_is_detected() {
     let sent =
         [Frame { head: Bytes::from_static(b"head"), body: Bytes::from_static(b"a body of some length") }];
     let bytes = encode(&sent);
@@ -125,7 +125,7 @@ fn every_single_bit_counts() {
 }
 
 #[test]
-fn a_length_is_checked_before_anything_is_allocated() {
+fn oversized_length_fails_before_allocation() {
     let header = claiming(1, Kind::Message, (u32::MAX, u32::MAX));
     let mut decoder = decoder();
     decoder.bytes.extend_from_slice(&header.encode());
@@ -134,9 +134,9 @@ fn a_length_is_checked_before_anything_is_allocated() {
     assert!(decoder.bytes.capacity() <= 64);
 }
 
-/// A large payload owns the buffer it was read into, and a small one keeps no shared buffer alive.
+/// A large payload takes over the read buffer, and a small payload keeps no shared buffer alive.
 #[test]
-fn a_payload_holds_its_own_bytes() {
+fn payload_does_not_retain_shared_buffer() {
     for (body_bytes, is_copied) in [(0, true), (100, true), (COPIED_BYTES_MAX, false), (1 << 20, false)] {
         let sent = Frame { head: Bytes::from_static(b"head"), body: vec![7; body_bytes].into() };
         let next = Frame { head: Bytes::from_static(b"next"), body: Bytes::new() };
@@ -152,9 +152,9 @@ fn a_payload_holds_its_own_bytes() {
     }
 }
 
-/// Before the handshake a caller cannot make the node allocate more than this, whatever lengths it claims.
+/// Before the handshake a peer cannot make the node allocate more than 4 KiB, whatever lengths the peer claims.
 #[test]
-fn an_unknown_caller_gets_little_memory() {
+fn handshake_decoder_allocates_little_for_any_length() {
     const ROOM_BYTES: usize = 4 << 10;
     for claimed in [0, 1, 1_024, 1_025, 1 << 24, u32::MAX] {
         let mut decoder = Decoder::new(1_024);

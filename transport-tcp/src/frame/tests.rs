@@ -1,5 +1,5 @@
-//! The bytes of headers, as `docs/wire-format.md` shows them. If one of these tests fails, nodes of the old and the new build no longer
-//! understand each other: give the new layout a new protocol version.
+//! Golden bytes of frame headers, as in `docs/wire-format.md`. A failure here means that old and new builds are incompatible: give the new
+//! layout a new protocol version.
 
 use bytes::Bytes;
 use consensus_api::{Frame, Lane};
@@ -11,7 +11,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_message_has_these_bytes() {
+fn message_header_matches_golden_bytes() {
     let mut encoder = FrameEncoder { version: 1, sequence: 7 };
     let frame = Frame { head: Bytes::from_static(b"head"), body: Bytes::from_static(b"body!") };
     let header = encoder.seal(Kind::Message, Lane::Data, &frame);
@@ -22,21 +22,21 @@ fn a_message_has_these_bytes() {
 }
 
 #[test]
-fn ping_and_pong_have_these_bytes() {
+fn ping_and_pong_match_golden_bytes() {
     let bytes = |kind| hex(&FrameEncoder { version: 1, sequence: 1 }.whole(kind, Bytes::new()));
     assert_eq!(bytes(Kind::Ping), "71460104000000000000000000000000000000000100000000000000219abb99");
     assert_eq!(bytes(Kind::Pong), "71460105000000000000000000000000000000000100000000000000bc518fb7");
 }
 
 #[test]
-fn the_sequence_begins_anew_at_its_end() {
+fn sequence_number_wraps_around() {
     let mut encoder = FrameEncoder { version: 1, sequence: u32::MAX };
     encoder.whole(Kind::Ping, Bytes::new());
     assert_eq!(encoder.sequence, 0);
 }
 
 #[test]
-fn what_later_versions_may_use_is_refused_today() {
+fn reserved_fields_in_use_are_rejected() {
     let good = FrameEncoder { version: 1, sequence: 0 }.seal(Kind::Message, Lane::Data, &Frame::default());
     for (at, value, field) in [(7, 1, "reserved"), (4, 2, "flags"), (5, 1, "flags"), (6, 3, "lane")] {
         let mut bytes = good;

@@ -1,5 +1,5 @@
-//! The bytes of hello and refusal, as `docs/wire-format.md` shows them, and the table of refusals. If these bytes change, nodes of the
-//! old and the new build no longer understand each other, whatever versions they speak: fields may only be appended.
+//! Golden bytes of hello and refusal, as in `docs/wire-format.md`, and tests of the negotiation. If these bytes change, old and new builds
+//! are incompatible in every protocol version: fields may only be appended.
 
 use bytes::Bytes;
 use consensus_api::EngineName;
@@ -29,7 +29,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_hello_has_these_bytes() {
+fn hello_matches_golden_bytes() {
     let expected = "
         71460001 01000000 65000000 00000000 00000000 00000000 80fb637b 786d0823
         01010000 00000001
@@ -43,7 +43,7 @@ fn a_hello_has_these_bytes() {
 }
 
 #[test]
-fn a_hello_that_promises_a_proof_and_a_proof_have_these_bytes() {
+fn hello_with_secret_and_proof_match_golden_bytes() {
     let hello = hello().with_proof([0xab; NONCE_BYTES]).encode();
     assert_eq!(hex(&hello[61..]), format!("0300000002000000{}", "ab".repeat(32)));
     let secret = Secret::new("sixteen bytes ok").unwrap();
@@ -56,7 +56,7 @@ fn a_hello_that_promises_a_proof_and_a_proof_have_these_bytes() {
 }
 
 #[test]
-fn what_one_demands_and_the_other_lacks_is_refused_on_both_sides() {
+fn missing_required_feature_is_refused_on_both_sides() {
     let mine = hello();
     let theirs = Hello { from: NodeId(2), to: NodeId(1), store: StoreId(2), ..hello() };
     let secretive = theirs.clone().with_proof([1; NONCE_BYTES]);
@@ -73,7 +73,7 @@ fn what_one_demands_and_the_other_lacks_is_refused_on_both_sides() {
 }
 
 #[test]
-fn a_refusal_has_these_bytes() {
+fn refusal_matches_golden_bytes() {
     let refusal = Refusal::SameNode { node: NodeId(1) }.encode();
     assert_eq!(
         refusal,
@@ -84,7 +84,7 @@ fn a_refusal_has_these_bytes() {
 }
 
 #[test]
-fn a_hello_survives_the_wire_and_what_is_appended_is_skipped() {
+fn hello_round_trips_and_skips_appended_fields() {
     assert_eq!(Hello::decode(&hello().encode()), Ok(hello()));
     let with_port = Hello { port: 7000, ..hello() };
     let mut bytes = with_port.encode();
@@ -98,7 +98,7 @@ fn a_hello_survives_the_wire_and_what_is_appended_is_skipped() {
 }
 
 #[test]
-fn the_longest_hello_and_the_longest_refusal_fit() {
+fn longest_hello_and_refusal_fit_handshake_limit() {
     let name = "\u{1}".repeat(ClusterName::BYTES_MAX); // six bytes each once escaped
     let cluster = ClusterName::new(&name).unwrap();
     let engine = "e".repeat(ENGINE_BYTES_MAX);
@@ -110,7 +110,7 @@ fn the_longest_hello_and_the_longest_refusal_fit() {
 }
 
 #[test]
-fn both_sides_come_to_the_same_agreement() {
+fn negotiation_is_symmetric() {
     let mine = Hello { versions: 1..=4, frame_bytes_max: 100, ..hello() };
     let theirs = Hello { versions: 2..=9, frame_bytes_max: 60, from: NodeId(2), to: NodeId(1), ..hello() };
     let theirs = Hello { store: StoreId(2), ..theirs };
@@ -120,17 +120,17 @@ fn both_sides_come_to_the_same_agreement() {
 }
 
 #[test]
-fn the_text_of_a_refusal_cannot_garble_a_log() {
+fn refusal_text_control_characters_are_removed() {
     assert_eq!(decode_refusal(b"\x02no\r\n\x1b[31m\xff"), Ok((2, "no[31m\u{fffd}".to_owned())));
     assert_eq!(decode_refusal(b""), Err(FrameError::Malformed { what: "refusal" }));
 }
 
 proptest! {
     #[test]
-    fn no_bytes_make_a_hello_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decode_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = Hello::decode(&bytes);
         let _ = decode_refusal(&bytes);
-        // Beyond the fixed fields, too.
+        // Make the first bytes valid, so that decoding gets past the fixed fields.
         let mut bytes = bytes;
         bytes.splice(..bytes.len().min(4), [1, 1, 0, 0]);
         if let Ok(hello) = Hello::decode(&bytes) {

@@ -1,11 +1,11 @@
-//! Only the newest connection may deliver.
+//! Tests of how `Inbox` treats successive connections of a peer.
 
 use std::pin::pin;
 
 use super::*;
 
 #[test]
-fn an_older_connection_delivers_nothing_more() {
+fn superseded_connection_delivers_nothing() {
     let inbox = Arc::new(Inbox::default());
     let peer = NodeId(2);
     let old = inbox.inbox_sender(peer, Purpose::Consensus, 1_000);
@@ -20,7 +20,7 @@ fn an_older_connection_delivers_nothing_more() {
 }
 
 #[test]
-fn a_new_connection_does_not_renew_the_budget() {
+fn reconnect_does_not_reset_budget() {
     let inbox = Arc::new(Inbox::default());
     let peer = NodeId(2);
     let mut cx = Context::from_waker(Waker::noop());

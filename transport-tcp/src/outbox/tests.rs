@@ -1,4 +1,4 @@
-//! Frames come out in order of urgency and within the bounds.
+//! Tests of the priorities and size limits of `Outbox`.
 
 use bytes::Bytes;
 use tokio::runtime::Builder;
@@ -18,13 +18,13 @@ fn take(outbox: &Outbox, bytes_max: usize) -> Vec<(Lane, usize)> {
     frames.into_iter().map(|(lane, frame)| (lane, frame.len())).collect()
 }
 
-/// Queues frames of this size until one is refused. Returns how many were accepted.
+/// Queues frames of `len` bytes until a frame is refused. Returns the number of accepted frames.
 fn fill(outbox: &Outbox, len: usize) -> usize {
     (0..ATTEMPTS).take_while(|_| outbox.try_push(Lane::Data, frame(len)).is_ok()).count()
 }
 
 #[test]
-fn a_write_is_bounded_and_what_comes_meanwhile_is_next() {
+fn take_is_bounded_and_prefers_control_lane() {
     let outbox = Outbox::new(&TcpConfig::default());
     for _ in 0..3 {
         outbox.try_push(Lane::Data, frame(1_000)).unwrap();
@@ -35,7 +35,7 @@ fn a_write_is_bounded_and_what_comes_meanwhile_is_next() {
 }
 
 #[test]
-fn the_account_of_bytes_balances() {
+fn queued_bytes_return_to_zero_after_take() {
     let outbox = Outbox::new(&TcpConfig::default().data_queue_bytes_max(10_000));
     for _ in 0..100 {
         assert_ne!(fill(&outbox, 300), ATTEMPTS);
@@ -46,7 +46,7 @@ fn the_account_of_bytes_balances() {
 }
 
 #[test]
-fn nothing_waits_for_a_peer_out_of_reach() {
+fn closed_outbox_drops_and_refuses_frames() {
     let outbox = Outbox::new(&TcpConfig::default());
     outbox.try_push(Lane::Data, frame(1)).unwrap();
     assert!(outbox.close(), "that is news");

@@ -1,4 +1,4 @@
-//! Which incarnation may replace which.
+//! Tests of which incarnation of a peer may replace another incarnation.
 
 use super::*;
 
@@ -8,7 +8,7 @@ const DISK: StoreId = StoreId(1);
 const OTHER_DISK: StoreId = StoreId(2);
 
 #[test]
-fn a_new_incarnation_replaces_the_old_one_for_good() {
+fn new_incarnation_replaces_old_permanently() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     assert!(processes.admit(OLD, DISK).is_some());
     let new = processes.admit(NEW, DISK).unwrap();
@@ -20,7 +20,7 @@ fn a_new_incarnation_replaces_the_old_one_for_good() {
 }
 
 #[test]
-fn a_late_hello_of_an_ended_incarnation_does_not_replace_the_new_one_for_long() {
+fn late_hello_of_dead_incarnation_is_only_temporary() {
     let mut processes = PeerProcesses::new(NEW, DISK);
     for _ in 0..3 {
         let dead = processes.admit(OLD, DISK);
@@ -35,9 +35,9 @@ fn a_late_hello_of_an_ended_incarnation_does_not_replace_the_new_one_for_long() 
 }
 
 #[test]
-fn of_two_running_processes_one_is_refused() {
+fn second_running_process_is_refused() {
     let mut processes = PeerProcesses::new(OLD, DISK);
-    // Their connections break before either has sent a frame, so they take turns.
+    // Their connections break before either has sent a frame, so they replace each other alternately.
     for process in [NEW, OLD, NEW, OLD] {
         assert!(processes.admit(process, DISK).is_some());
     }
@@ -46,7 +46,7 @@ fn of_two_running_processes_one_is_refused() {
 }
 
 #[test]
-fn a_process_on_another_disk_does_not_replace_a_connected_one() {
+fn other_store_does_not_replace_connected_process() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     let member = processes.admit(OLD, DISK).unwrap();
     member.sent_a_frame();
@@ -60,7 +60,7 @@ fn a_process_on_another_disk_does_not_replace_a_connected_one() {
 }
 
 #[test]
-fn a_process_on_the_recorded_disk_replaces_one_on_another() {
+fn recorded_store_replaces_other_store() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     let other = processes.admit(NEW, OTHER_DISK).expect("the member is away");
     other.sent_a_frame();
@@ -76,7 +76,7 @@ fn a_process_on_the_recorded_disk_replaces_one_on_another() {
 }
 
 #[test]
-fn the_remembered_incarnations_are_bounded() {
+fn past_incarnations_are_bounded() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     (2..99).for_each(|process| drop(processes.admit(Incarnation(process), DISK)));
     assert_eq!(processes.past.len(), PAST_INCARNATIONS_MAX);

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use crate::resolver::{Resolver, System};
 
-/// The addresses to listen on if peers dial `own`. `others` are the peers' addresses.
+/// Returns the addresses to listen on if peers dial `own`. `others` are the peers' addresses.
 pub(crate) async fn resolve(
     own: &Address,
     others: impl Iterator<Item = &str>,
@@ -18,7 +18,7 @@ pub(crate) async fn resolve(
     Ok(reachable(own, found, are_elsewhere))
 }
 
-/// The address to announce to peers. `None` if it means something else on each machine, such as a loopback address.
+/// Returns the address to advertise to peers. `None` if peers could not use `own`: a wildcard, or a loopback address with remote peers.
 pub(crate) fn advertised<'a>(own: &str, mut others: impl Iterator<Item = &'a str>) -> Option<String> {
     let own = Address::to_dial(own).ok()?;
     let is_everywhere = own.ip().is_some_and(|ip| ip.is_unspecified());
@@ -27,8 +27,8 @@ pub(crate) fn advertised<'a>(own: &str, mut others: impl Iterator<Item = &'a str
     (!(is_everywhere || is_here && others.any(is_elsewhere))).then(|| own.to_string())
 }
 
-/// A machine's own name may resolve to the loopback interface on that machine: Debian and its derivatives use `127.0.1.1`. Peers could
-/// not connect then, so such a node listens on all interfaces.
+/// Returns `found`, or the wildcard address if the name `own` resolves only to loopback although peers are remote. A machine's own name may
+/// resolve that way: Debian and its derivatives use `127.0.1.1`.
 fn reachable(own: &Address, found: Vec<SocketAddr>, others_are_elsewhere: bool) -> Vec<SocketAddr> {
     let is_cut_off =
         others_are_elsewhere && !found.is_empty() && found.iter().all(|at| at.ip().is_loopback());
@@ -51,7 +51,7 @@ fn reachable(own: &Address, found: Vec<SocketAddr>, others_are_elsewhere: bool) 
     vec![SocketAddr::new(all, own.port())]
 }
 
-/// Whether a peer is on another machine, judging by its address.
+/// Returns whether a peer is on another machine, judging by its address.
 fn is_elsewhere(other: &Address, own: &Address) -> bool {
     match other.ip() {
         Some(ip) => !ip.is_loopback() && !ip.is_unspecified(),
@@ -59,7 +59,7 @@ fn is_elsewhere(other: &Address, own: &Address) -> bool {
     }
 }
 
-/// Whether a name always means the local machine (RFC 6761).
+/// Returns whether `host` always means the local machine (RFC 6761).
 fn is_local(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     host == "localhost" || host.ends_with(".localhost")
@@ -69,7 +69,7 @@ fn is_local(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Where a node with the address `own` listens if the system resolves it to `found`.
+    /// Returns the listen addresses of a node whose address `own` resolves to `found`, with a peer at `other`.
     fn listens(own: &str, found: &[&str], other: &str) -> Vec<String> {
         let (own, other) = (own.parse().unwrap(), other.parse().unwrap());
         let found = found.iter().map(|at| at.parse().unwrap()).collect();
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_means_another_machine_elsewhere_is_not_announced() {
+    fn machine_local_address_is_not_advertised_to_remote_peers() {
         let advertised = |own, other| advertised(own, [other].into_iter());
         for own in ["node-1:7000", "10.0.0.1:7000", "[fd00::1]:7000"] {
             assert_eq!(advertised(own, "node-2:7000").as_deref(), Some(own));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_leads_to_the_loopback_interface_cuts_no_peer_off() {
+    fn name_resolving_to_loopback_listens_on_all_interfaces() {
         assert_eq!(listens("node-1:7000", &["127.0.1.1:7000"], "node-2:7000"), ["0.0.0.0:7000"]);
         assert_eq!(
             listens("node-1:7000", &["[::1]:7000", "127.0.1.1:7000"], "10.0.0.2:7000"),

@@ -18,10 +18,11 @@ use crate::refusal::decode_refusal;
 
 const SHORT_RUNS: u64 = 20_000;
 const PAYLOAD_BYTES_MAX: usize = 4_096;
-/// The memory that a decoder may use beyond its input.
+/// Memory in bytes that a decoder may use beyond its input.
 const SLACK_BYTES: usize = 192 << 10;
 const CHECKSUM_AT: usize = 28;
 
+/// A seeded random number generator.
 struct Chance(Prng);
 
 impl Chance {
@@ -42,6 +43,7 @@ fn corpus() -> Vec<(String, Vec<u8>)> {
     files.iter().map(|path| read(path)).collect()
 }
 
+/// Applies a random mutation to `bytes`, possibly splicing in a part of `other`.
 fn mutate(bytes: &mut Vec<u8>, other: &[u8], chance: &mut Chance) {
     const WORTHWHILE: [u32; 8] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0x8000_0000, u32::MAX];
     let at = chance.below(bytes.len());
@@ -79,7 +81,7 @@ fn seal(bytes: &mut [u8]) {
     }
 }
 
-/// Reads a stream like a connection does. Returns the number of frames.
+/// Decodes `bytes` in reads of `cut` bytes, as a connection does. Returns the number of frames.
 fn read(bytes: &[u8], cut: usize) -> usize {
     let (mut decoder, mut frames) = (Decoder::new(HANDSHAKE_BYTES_MAX), 0);
     for piece in bytes.chunks(cut.max(1)) {
@@ -109,7 +111,7 @@ fn read(bytes: &[u8], cut: usize) -> usize {
 }
 
 #[test]
-fn the_corpus_is_read_as_it_was_meant() {
+fn fuzz_corpus_decodes_to_expected_frame_counts() {
     let frames: Vec<_> = corpus().iter().map(|(name, bytes)| format!("{name} {}", read(bytes, 7))).collect();
     let expected = [
         "answered.bin 3",
@@ -118,7 +120,7 @@ fn the_corpus_is_read_as_it_was_meant() {
         "longest.bin 2",
         "newer.bin 2",
         "other-group.bin 3",
-        "proven.bin 1", // its proof has version 0, after a hello that ends the handshake here
+        "proven.bin 1", // the proof has version 0, but `read` ends the handshake after the hello
         "refused.bin 1",
         "session.bin 6",
         "tls.bin 0",
@@ -127,7 +129,7 @@ fn the_corpus_is_read_as_it_was_meant() {
 }
 
 #[test]
-fn no_mutation_of_the_corpus_does_harm() {
+fn fuzz_mutated_corpus_never_panics() {
     let corpus = corpus();
     let seconds = std::env::var("QUORATE_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     let (begin, long) = (Instant::now(), seconds.map(Duration::from_secs));

@@ -1,4 +1,4 @@
-//! Where a node listens, and where it is found.
+//! Tests of listen addresses and of name resolution.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,7 +16,7 @@ use crate::journal::lines_with;
 use crate::member::{Member, frame, identity, listen, options};
 
 #[tokio::test]
-async fn ipv6() {
+async fn ipv6_peers_connect() {
     crate::journal::start();
     let (Ok(a), Ok(b)) = (Tcp::listen("[::1]:0").await, Tcp::listen("[::1]:0").await) else {
         println!("skipped: this machine has no ::1");
@@ -29,9 +29,9 @@ async fn ipv6() {
     a.talk(&mut b).await;
 }
 
-/// Bound to every address of the machine, and dialled at one of them.
+/// Each node listens on the wildcard address and is dialled at 127.0.0.1.
 #[tokio::test]
-async fn bound_to_one_address_and_advertised_at_another() {
+async fn wildcard_listener_is_reached_at_specific_address() {
     crate::journal::start();
     let (a, b) = (Tcp::listen("0.0.0.0:0").await.unwrap(), Tcp::listen("0.0.0.0:0").await.unwrap());
     let at = |bound: SocketAddr| SocketAddr::from(([127, 0, 0, 1], bound.port()));
@@ -44,7 +44,7 @@ async fn bound_to_one_address_and_advertised_at_another() {
 
 const NAME: &str = "node-2.orchard:7000";
 
-/// Names and where they lead, which may change.
+/// A mock resolver whose records can change.
 #[derive(Clone, Default, Debug)]
 struct Names(Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>);
 
@@ -62,9 +62,9 @@ impl Resolver for Names {
     }
 }
 
-/// Not at once: names come up with their machines.
+/// The warning is delayed by the idle timeout, because a name may appear only when its machine starts.
 #[tokio::test]
-async fn an_unknown_host_name_is_logged_once() {
+async fn unknown_host_name_is_logged_once() {
     const NAME: &str = "node-3.orchard:7000";
     let options = Options { silence_max: Duration::from_millis(100), ..options() };
     let tcp = listen().await.with_peers(1, [(2, NAME)]).with_options(options);
@@ -82,16 +82,16 @@ async fn an_unknown_host_name_is_logged_once() {
 }
 
 #[tokio::test]
-async fn a_name_is_looked_up_again_for_every_connection() {
+async fn name_is_resolved_for_every_connection() {
     let names = Names::default();
     let a = listen().await;
     let a_at = a.local_addr();
     let tcp = a.with_peers(1, [(2, NAME)]).with_options(options()).with_resolver(names.clone());
     let mut a = Member::attach(tcp, &identity(1));
-    a.until(&TransportEvent::Unreachable(NodeId(2))).await; // nobody knows the name
+    a.until(&TransportEvent::Unreachable(NodeId(2))).await; // the name does not resolve yet
     let (_held, nobody) = crate::member::nowhere();
     for incarnation in 0..3_u8 {
-        // The peer comes up elsewhere, and its name follows. An address without a listener is skipped.
+        // The peer restarts at a new address, and its name follows. An address without a listener is skipped.
         let b = listen().await;
         names.set(NAME, &[nobody, b.local_addr()]);
         let mut b = Member::start(b, &identity(2), &[(1, a_at)], options());
@@ -105,8 +105,8 @@ async fn a_name_is_looked_up_again_for_every_connection() {
 }
 
 #[tokio::test]
-async fn an_address_that_does_not_answer_hides_no_other() {
-    // Its system accepts the connection, but no process sends anything.
+async fn unresponsive_address_does_not_hide_next_address() {
+    // The OS accepts the connection, but nothing responds.
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (a, b) = (listen().await, listen().await);
     let names = Names::default();
@@ -119,7 +119,7 @@ async fn an_address_that_does_not_answer_hides_no_other() {
 }
 
 #[tokio::test]
-async fn a_refusal_at_one_address_is_reported_though_the_next_is_dead() {
+async fn refusal_is_reported_although_next_address_is_dead() {
     let (a, c) = (listen().await, listen().await);
     let (_held, nobody) = crate::member::nowhere();
     let names = Names::default();
@@ -130,9 +130,9 @@ async fn a_refusal_at_one_address_is_reported_though_the_next_is_dead() {
     assert!(a.refusal().await.1.contains("looked for node 2 where node 3 answers"));
 }
 
-/// The limit is an hour: a test that waits for a share of it fails.
+/// The connect timeout is 1 hour, so the test fails if the unresponsive address gets an equal share of that time.
 #[tokio::test]
-async fn an_address_that_does_not_answer_costs_little_at_every_connection() {
+async fn unresponsive_address_delays_reconnect_only_briefly() {
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (a, b) = (listen().await, listen().await);
     let (at_a, at_b) = (a.local_addr(), b.local_addr());
@@ -145,7 +145,7 @@ async fn an_address_that_does_not_answer_costs_little_at_every_connection() {
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     drop(b);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    // While it is away, its own address refuses at once, and the other one keeps silent.
+    // While the peer is down, its own address refuses at once, and the other address does not respond.
     sleep(Duration::from_millis(300)).await;
     b = Member::start(Tcp::listen(&at_b.to_string()).await.unwrap(), &identity(2), &[(1, at_a)], options);
     a.until(&TransportEvent::Connected(NodeId(2))).await;

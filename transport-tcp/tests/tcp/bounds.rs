@@ -1,4 +1,4 @@
-//! Every queue has a limit, and reports when it is full.
+//! Tests of queue limits and frame size limits.
 
 use bytes::Bytes;
 use consensus_api::{Frame, Lane, NodeId, SendError, Transport, TransportEvent};
@@ -7,7 +7,7 @@ use quorate_transport_tcp::Options;
 use crate::member::{Member, bytes, frame, identity, listen, options};
 use crate::speaker::{Speaker, Wire, hello};
 
-/// Sends numbered frames of 64 KiB until the queue is full. Returns how many went in.
+/// Sends numbered frames of 64 KiB until the queue is full. Returns the number of accepted frames.
 async fn fill(member: &mut Member, to: u64) -> u32 {
     for number in 0..2_000u32 {
         let head = Bytes::copy_from_slice(&number.to_le_bytes());
@@ -24,7 +24,7 @@ async fn fill(member: &mut Member, to: u64) -> u32 {
 }
 
 #[tokio::test]
-async fn a_full_queue_tells_and_leaves_the_other_lanes_alone() {
+async fn full_lane_returns_error_without_blocking_other_lanes() {
     let options = Options { data_queue_bytes_max: 1 << 20, ..options() };
     let (mut a, silent) = Member::dialling(options).await;
     let _reads_nothing = Speaker::answer(&silent, &identity(2), 1).await;
@@ -36,7 +36,7 @@ async fn a_full_queue_tells_and_leaves_the_other_lanes_alone() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_keep_up_holds_its_peer_up_and_loses_nothing() {
+async fn slow_receiver_causes_backpressure_without_loss() {
     let options = Options { data_queue_bytes_max: 1 << 20, inbox_bytes_max: 1 << 20, ..options() };
     let (mut a, mut b) = Member::connected_pair(options).await;
     let sent = fill(&mut a, 2).await;
@@ -47,9 +47,9 @@ async fn a_node_that_does_not_keep_up_holds_its_peer_up_and_loses_nothing() {
     }
 }
 
-/// Members may have different options, and the log of each has what any of them has put there.
+/// Members may have different limits, and each member's log holds entries that any member created.
 #[tokio::test]
-async fn a_member_takes_and_passes_on_what_others_may_make() {
+async fn frames_above_own_limit_are_received_and_forwarded() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let mut a = Member::start(a, &identity(1), &peers, Options { frame_bytes_max: 100, ..options() });
@@ -67,9 +67,9 @@ async fn a_member_takes_and_passes_on_what_others_may_make() {
 
 /// Earlier versions accept no more than their option allows, and announce that limit.
 #[tokio::test]
-async fn a_frame_that_is_too_large_for_a_peer_is_not_taken() {
+async fn frame_above_peer_limit_is_refused() {
     let (mut a, b) = Member::dialling(options()).await;
-    // Before they met, the other's limit is not known: the frame is taken, and dropped at the handshake.
+    // Before the handshake the peer's limit is unknown: the frame is queued, and dropped at the handshake.
     let large = |len: usize| Frame { head: bytes(30, 0), body: vec![7; len - 30].into() };
     a.send(2, Lane::Data, &large((16 << 20) + 1));
     a.send(2, Lane::Data, &large(60));
@@ -84,7 +84,7 @@ async fn a_frame_that_is_too_large_for_a_peer_is_not_taken() {
 }
 
 #[tokio::test]
-async fn a_small_queue_still_takes_a_large_frame() {
+async fn empty_queue_accepts_frame_above_capacity() {
     let (mut a, mut b) = Member::connected_pair(Options { data_queue_bytes_max: 0, ..options() }).await;
     let large = Frame { head: bytes(1 << 20, 0), body: bytes(1 << 20, 1) };
     a.send(2, Lane::Data, &large);
@@ -93,7 +93,7 @@ async fn a_small_queue_still_takes_a_large_frame() {
 }
 
 #[tokio::test]
-async fn an_unknown_node_is_distinguished() {
+async fn send_to_unknown_peer_fails() {
     let mut a = Member::start(listen().await, &identity(1), &[], options());
     for unknown in [1, 7] {
         assert_eq!(a.tcp.send(NodeId(unknown), Lane::Control, frame(b"")), Err(SendError::UnknownPeer));

@@ -1,4 +1,4 @@
-//! With TLS, a node refuses peers without the right certificate, and both report the cause.
+//! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report the cause.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
 #[path = "../../../tests/authority.rs"]
@@ -25,11 +25,11 @@ use crate::member::{Member, frame, identity, listen, options};
 use crate::speaker::{REFUSAL, Speaker, Wire, hello};
 
 const A_WHILE: Duration = Duration::from_millis(300);
-/// What node 1 says of node 2 when that shows a wrong certificate.
+/// The refusal of node 1 when node 2 presents a wrong certificate.
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
 impl Authority {
-    /// A certificate that names both uses of a member, and its key.
+    /// Issues a certificate for server and client authentication. Returns the certificate and its key.
     fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
         let uses = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.issue_with(&[name], |params| params.extended_key_usages = uses)
@@ -45,7 +45,7 @@ fn name(node: u64) -> String {
     Tls::name_of(&ClusterName::new("orchard").unwrap(), NodeId(node))
 }
 
-/// Two members with these certificates, that have not met. `None` is one without TLS.
+/// Starts 2 members with these TLS settings, without waiting for a connection. `None` disables TLS.
 async fn pair(tls: [Option<Tls>; 2]) -> [Member; 2] {
     let equip = |tcp: Tcp, node: u64| match &tls[node as usize - 1] {
         Some(tls) => tcp.with_tls(tls),
@@ -59,7 +59,7 @@ fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls)
     Member::attach(tcp, &identity(node))
 }
 
-/// One of the refusals that a member reports has these words, and its status shows that kind.
+/// Asserts that `member` reports a refusal that contains `text`, and that its status shows `kind`, if given.
 async fn reports(member: &mut Member, words: &str, kind: Option<PeerRefusalKind>) {
     let mut told = Vec::new();
     while !told.iter().any(|reason: &String| reason.contains(words)) {
@@ -83,11 +83,11 @@ async fn nothing_arrives(members: [Member; 2]) {
 }
 
 #[tokio::test]
-async fn members_meet_and_talk() {
+async fn valid_certificates_connect() {
     let authority = Authority::default();
     let [mut a, mut b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
     a.talk(&mut b).await;
-    // More than a record, a socket and a queue take at once, in both parts.
+    // Head and body each exceed a TLS record, the socket buffer and the control queue.
     let part = |seed| crate::member::bytes(5 << 20, seed);
     let large = consensus_api::Frame { head: part(1), body: part(2) };
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
@@ -97,7 +97,7 @@ async fn members_meet_and_talk() {
 }
 
 #[tokio::test]
-async fn a_secret_within_tls_is_proven_as_well() {
+async fn secret_with_tls_connects() {
     let authority = Authority::default();
     let secret = Secret::new("the very same secret").unwrap();
     let equip = |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(secret.clone());
@@ -106,7 +106,7 @@ async fn a_secret_within_tls_is_proven_as_well() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_an_unknown_authority() {
+async fn certificate_of_unknown_ca_is_refused() {
     let (ours, theirs) = (Authority::default(), Authority::default());
     let [mut a, mut b] = pair([Some(ours.tls(&name(1))), Some(theirs.tls(&name(2)))]).await;
     reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
@@ -115,20 +115,19 @@ async fn a_certificate_of_an_unknown_authority() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_anothers() {
+async fn server_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
-    // Node 2 has stolen the certificate of node 3, and says that it is node 2.
+    // Node 1 dials node 2, but the process at that address presents the certificate of node 3.
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
     let mut a = member(a, 1, &[peers[0], (2, b.local_addr())], &authority.tls(&name(1)));
     let mut b = member(b, 3, &peers, &authority.tls(&name(3)));
     reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
-    // Node 3 with its own certificate is refused as unknown, which is right.
+    // In the other direction, node 3 is refused as an unknown peer.
     reports(&mut b, "node 3 is not among the peers of node 1", None).await;
 }
 
-/// A process with a certificate for this name dials node 1 as node 2, and asks for that application. Returns the
-/// answer.
+/// Dials node 1 as node 2, with a certificate for `name` and the ALPN protocol `application`. Returns the bytes of the response.
 async fn answer_to_caller(
     authority: &Authority,
     name: &str,
@@ -156,11 +155,11 @@ async fn answer_to_caller(
     answer
 }
 
-/// Node 3 has a certificate of its own, and calls as node 2.
+/// Node 3 presents its own certificate, but claims to be node 2 in its hello.
 #[tokio::test]
-async fn a_caller_whose_certificate_is_anothers() {
+async fn client_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
-    // The real node 2 stays away: its connection would clear the refusal from the status.
+    // The real node 2 is not started, because its connection would clear the refusal from the status.
     let (_held, nowhere) = crate::member::nowhere();
     let mut a = member(listen().await, 1, &[(2, nowhere)], &authority.tls(&name(1)));
     let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
@@ -168,9 +167,9 @@ async fn a_caller_whose_certificate_is_anothers() {
     reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
 }
 
-/// The certificate is right, and what it is used for is not.
+/// The certificate is valid, but the client offers no ALPN protocol.
 #[tokio::test]
-async fn a_caller_who_does_not_say_what_it_wants_to_speak() {
+async fn client_without_alpn_is_refused() {
     let authority = Authority::default();
     let a = listen().await;
     let (_held, nowhere) = crate::member::nowhere();
@@ -180,9 +179,9 @@ async fn a_caller_who_does_not_say_what_it_wants_to_speak() {
     reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
 }
 
-/// The same for the side that answers, such as a proxy in front of the member.
+/// The accepting side, such as a TLS-terminating proxy in front of the member, selects no ALPN protocol.
 #[tokio::test]
-async fn an_answerer_who_does_not_say_what_it_speaks() {
+async fn server_without_alpn_is_refused() {
     let authority = Authority::default();
     let [certificate, key] = authority.issue_to(&name(2));
     let chain = vec![CertificateDer::from_pem_slice(&certificate).unwrap()];
@@ -208,7 +207,7 @@ async fn an_answerer_who_does_not_say_what_it_speaks() {
 }
 
 #[tokio::test]
-async fn a_member_without_tls() {
+async fn member_without_tls_is_refused() {
     let authority = Authority::default();
     let [mut a, mut b] = pair([Some(authority.tls(&name(1))), None]).await;
     reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
@@ -218,7 +217,7 @@ async fn a_member_without_tls() {
 }
 
 #[tokio::test]
-async fn a_plain_caller_is_refused_with_a_reason() {
+async fn plaintext_client_is_refused_with_reason() {
     let authority = Authority::default();
     let [a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
     let mut caller = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
@@ -234,7 +233,7 @@ async fn a_plain_caller_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn certificates_are_replaced_while_it_runs() {
+async fn replaced_certificates_apply_to_new_connections() {
     let (old, new) = (Authority::default(), Authority::default());
     let certificates = [1, 2].map(|node| old.tls(&name(node)));
     let [mut a, mut b] = pair(certificates.clone().map(Some)).await;
@@ -243,13 +242,13 @@ async fn certificates_are_replaced_while_it_runs() {
         let [certificate, key] = new.issue_to(&name(node));
         tls.replace(&certificate, &key, &new.pem())
     };
-    // One of another node is not taken, and all stays as it was.
+    // The certificate of another node is rejected, and nothing changes.
     let refused = replace(&certificates[0], 2).unwrap_err().to_string();
     assert!(refused.contains("is not for node-1.orchard.quorate"), "{refused}");
     replace(&certificates[0], 1).unwrap();
     replace(&certificates[1], 2).unwrap();
-    a.talk(&mut b).await; // on the connections that were there
-    // A newcomer with an old one is refused now, and with a new one let in.
+    a.talk(&mut b).await; // on the existing connections
+    // A restarted peer is now refused with the old certificate, and admitted with the new certificate.
     let b_at = b.tcp.local_addr();
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
     drop(b);
@@ -265,7 +264,7 @@ async fn certificates_are_replaced_while_it_runs() {
 }
 
 #[tokio::test]
-async fn what_keeps_it_from_starting() {
+async fn invalid_tls_settings_fail_at_start() {
     let authority = Authority::default();
     let pem = authority.pem();
     let [certificate, key] = authority.issue_to(&name(1));

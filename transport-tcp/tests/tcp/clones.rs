@@ -1,4 +1,4 @@
-//! Two processes on copies of one disk.
+//! Tests with 2 processes that run on copies of the same disk.
 
 use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 
@@ -20,9 +20,9 @@ async fn clone_of_a_running_member_is_refused_with_both_addresses() {
     assert_eq!([&a, &original].map(|member| member.tcp.peers()[0].refusal.clone()), [None, None]);
 }
 
-/// The machine of the member has lost its power, so its connections stay open.
+/// The member's machine has lost power, so its connections stay open.
 #[tokio::test]
-async fn member_whose_old_process_is_silent_is_admitted_from_another_address() {
+async fn moved_member_with_unresponsive_old_process_is_admitted() {
     let (mut a, listener) = Member::dialling(options()).await;
     let (old, at_a) = (identity(2), a.tcp.local_addr());
     let _answered = Speaker::answer(&listener, &old, 1).await;
@@ -34,7 +34,7 @@ async fn member_whose_old_process_is_silent_is_admitted_from_another_address() {
 
 /// The clone was admitted while this node could not reach the original.
 #[tokio::test]
-async fn original_that_answers_at_its_address_gets_its_place_back() {
+async fn original_responding_at_its_address_replaces_clone() {
     let (mut a, at_a, _held) = Member::alone().await;
     let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], options());
     original.until(&TransportEvent::Connected(NodeId(1))).await;

@@ -1,4 +1,4 @@
-//! Frames arrive whole, in order, and by urgency.
+//! Tests that frames arrive intact, in order, and by lane priority.
 
 use bytes::Bytes;
 use consensus_api::{Frame, Lane, NodeId, Transport};
@@ -8,7 +8,7 @@ use quorate_transport_tcp::Options;
 use crate::member::{Member, bytes, frame, options};
 
 #[tokio::test]
-async fn frames_arrive_in_order_and_both_parts_intact() {
+async fn frames_arrive_intact_and_in_order() {
     let (mut a, mut b) = Member::connected_pair(options()).await;
     let sizes = [
         (0, 0),
@@ -50,7 +50,7 @@ async fn frames_sent_before_the_first_connection_arrive() {
 #[tokio::test]
 async fn control_overtakes_queued_data() {
     let (mut a, mut b) = Member::connected_pair(options()).await;
-    // Nothing is awaited between these, so that the writer finds all of them waiting.
+    // No await between the sends, so that the writer finds all frames queued.
     for at in 0..100 {
         a.send(2, Lane::Data, &frame(&[at]));
     }
@@ -62,7 +62,7 @@ async fn control_overtakes_queued_data() {
 }
 
 #[tokio::test]
-async fn control_overtakes_data_that_a_slow_peer_holds_up() {
+async fn control_overtakes_data_under_backpressure() {
     let (mut a, mut b) = Member::connected_pair(Options { inbox_bytes_max: 1, ..options() }).await;
     let data = Frame { head: Bytes::new(), body: bytes(256 << 10, 0) };
     let mut sent = 0;
@@ -81,7 +81,7 @@ async fn control_overtakes_data_that_a_slow_peer_holds_up() {
 }
 
 #[tokio::test]
-async fn snapshots_delay_no_entries() {
+async fn bulk_lane_does_not_delay_data_lane() {
     let (mut a, mut b) = Member::connected_pair(Options { inbox_bytes_max: 1, ..options() }).await;
     let chunk = Frame { head: Bytes::new(), body: bytes(1 << 20, 0) };
     for _ in 0..60 {
@@ -100,9 +100,9 @@ async fn snapshots_delay_no_entries() {
     }
 }
 
-/// On several threads, through small queues: a wake-up that got lost would stop it.
+/// Uses several threads and small queues, so that a lost wake-up would hang the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_frames_both_ways_at_once() {
+async fn concurrent_traffic_in_both_directions_keeps_order() {
     let small = Options {
         data_queue_bytes_max: 8_000,
         bulk_queue_bytes_max: 8_000,
@@ -114,7 +114,7 @@ async fn many_frames_both_ways_at_once() {
     tokio::try_join!(a, b).unwrap();
 }
 
-/// Sends many numbered frames in two lanes, and receives as many from the other, in order within each lane.
+/// Sends numbered frames on 2 lanes, receives the same number from `other`, and checks the order within each lane.
 async fn talk(mut member: Member, other: u64) -> Member {
     const COUNT: u32 = 20_000;
     let (mut sent, mut heard) = (0, 0);

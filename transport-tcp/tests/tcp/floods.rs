@@ -1,4 +1,4 @@
-//! Repeated events cost little, and are not logged each time.
+//! Tests that repeated failures use few resources and that their log lines are throttled.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::speaker::{HELLO, REFUSAL, Speaker, Wire, hello};
 const TIMES: usize = 30;
 
 #[tokio::test]
-async fn a_peer_that_refuses_each_time_is_logged_once() {
+async fn repeated_refusal_by_peer_is_reported_once() {
     let (mut a, b) = Member::dialling(options()).await;
     let words = "you are of another orchard, whose apples are sour";
     for _ in 0..TIMES {
@@ -33,7 +33,7 @@ async fn a_peer_that_refuses_each_time_is_logged_once() {
 }
 
 #[tokio::test]
-async fn a_peer_that_this_node_refuses_each_time_is_logged_once() {
+async fn repeated_refusal_of_peer_is_reported_once() {
     let (mut a, at, _held) = Member::alone().await;
     let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
     for _ in 0..TIMES {
@@ -47,18 +47,18 @@ async fn a_peer_that_this_node_refuses_each_time_is_logged_once() {
     assert_eq!(a.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::Cluster);
 }
 
-/// With the waits of the default options, nearly all of the time nothing happens.
+/// Uses the default backoff.
 #[tokio::test]
-async fn a_peer_that_is_down_costs_few_attempts_and_one_line() {
+async fn down_peer_causes_few_attempts_and_one_log_line() {
     let (mut a, b) = Member::dialling(Options::default()).await;
     let at = b.local_addr().unwrap();
     let begin = Instant::now();
     let mut attempts = 0_u64;
     while begin.elapsed() < Duration::from_secs(3) {
         let waited = tokio::time::timeout(Duration::from_secs(3), b.accept()).await;
-        attempts += u64::from(waited.is_ok()); // and it is closed without a word
+        attempts += u64::from(waited.is_ok()); // the connection is closed at once
     }
-    // Waits of 5, 10, 20 .. 320 ms in the mean, then of 500 ms.
+    // Mean delays of 5, 10, 20 .. 320 ms, then 500 ms.
     let bound = 20 + 4 * begin.elapsed().as_secs();
     assert!(attempts <= bound, "{attempts} attempts");
     assert_eq!(lines_with(&["unreachable", &at.to_string()]), 1);
@@ -66,7 +66,7 @@ async fn a_peer_that_is_down_costs_few_attempts_and_one_line() {
     println!("{attempts} attempts in {:?}", begin.elapsed());
 }
 
-/// An unknown process that reconnects as fast as it can, from an address of its own so that the log distinguishes it.
+/// An unknown process reconnects in a tight loop, from its own loopback address so that its log lines can be identified.
 #[tokio::test]
 async fn repeated_garbage_is_logged_once_and_does_no_harm() {
     let (mut a, mut b) = Member::connected_pair(options()).await;
@@ -93,7 +93,7 @@ async fn repeated_garbage_is_logged_once_and_does_no_harm() {
     assert_eq!(b.for_a_while(Duration::from_millis(10)).await, [], "its connections are those it had");
 }
 
-/// Excess connections are closed one by one, and logged once. No other test opens so many.
+/// Connections beyond `handshakes_max` are closed oldest first.
 #[tokio::test]
 async fn too_many_connections_are_logged_once() {
     let options = Options { handshakes_max: 3, handshake_wait_max: Duration::from_secs(600), ..options() };
@@ -109,14 +109,14 @@ async fn too_many_connections_are_logged_once() {
         silent.is_hung_up().await;
     }
     let told = lines_with(&["listener error", "too many connections"]) - before;
-    // The other test with many connections runs in this process, too.
+    // Another test in this process also exceeds the limit, and shares the log.
     assert!((1..=2).contains(&told), "told {told} times of 197");
     assert_eq!(a.for_a_while(Duration::from_millis(10)).await, []);
 }
 
-/// One byte after the other, for as long as it takes: it is not the bytes that count but the time.
+/// The peer sends 1 byte every 5 ms. The timeout covers the whole handshake, so progress does not extend it.
 #[tokio::test]
-async fn who_drips_is_dropped_in_time() {
+async fn slow_handshake_times_out() {
     let wait_max = Duration::from_millis(300);
     let a = listen().await;
     let at = a.local_addr();

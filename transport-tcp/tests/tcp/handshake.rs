@@ -1,4 +1,4 @@
-//! A node refuses peers that do not match, with a sentence, and reports that once.
+//! Tests that a node refuses mismatched peers with a reason, and reports each refusal once.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,13 +14,13 @@ use crate::speaker::{HELLO, REFUSAL, Speaker, Wire, hello};
 /// Long enough for several further attempts, which must not be reported.
 const A_WHILE: Duration = Duration::from_millis(300);
 
-/// What the status of a member shows of its only peer.
+/// Returns the kind of refusal in the member's status for its only peer.
 fn shown(member: &Member) -> Option<PeerRefusalKind> {
     member.tcp.peers()[0].refusal.as_ref().map(|refusal| refusal.kind)
 }
 
-/// Connects two members that must refuse each other. Both report it once, in a sentence with these words, show its kind in the status, and
-/// nothing arrives.
+/// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the given text fragments, that both show
+/// `kind` in their status, and that no frame arrives.
 async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, words: &[&str]) {
     let (mut a, mut b) = Member::pair_as(identities, options()).await;
     for (member, other) in [(&mut a, 2), (&mut b, 1)] {
@@ -40,33 +40,33 @@ async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, wor
 }
 
 #[tokio::test]
-async fn another_cluster() {
+async fn other_cluster_is_refused() {
     let other = Identity { cluster: ClusterName::new("vineyard").unwrap(), ..identity(2) };
     let words = ["node 1", "node 2", "\"orchard\"", "\"vineyard\""];
     refuse_each_other([identity(1), other], PeerRefusalKind::Cluster, &words).await;
 }
 
 #[tokio::test]
-async fn another_engine() {
+async fn other_engine_is_refused() {
     let other = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
     let words = ["node 1", "node 2", "\"raft\"", "\"multi-paxos\"", "one engine"];
     refuse_each_other([identity(1), other], PeerRefusalKind::Engine, &words).await;
 }
 
 #[tokio::test]
-async fn a_copied_disk() {
+async fn same_store_is_refused() {
     let copy = Identity { store: identity(1).store, ..identity(2) };
     refuse_each_other([identity(1), copy], PeerRefusalKind::SameStore, &["node 1", "node 2", "same store"])
         .await;
 }
 
 #[tokio::test]
-async fn another_node_at_this_address() {
+async fn wrong_node_at_address_is_refused() {
     let (a, c) = (listen().await, listen().await);
     let (a_at, c_at) = (a.local_addr(), c.local_addr());
     let mut a = Member::start(a, &identity(1), &[(1, a_at), (2, c_at)], options());
     let mut c = Member::start(c, &identity(3), &[(1, a_at), (3, c_at)], options());
-    // Node 1 takes node 3 for node 2; and does not know node 3 when it calls.
+    // Node 1 dials node 3 as node 2, and refuses the connection from node 3 as unknown.
     let mut told = [a.refusal().await, a.refusal().await];
     told.sort();
     assert_eq!([told[0].0, told[1].0], [Some(NodeId(2)), Some(NodeId(3))]);
@@ -74,7 +74,7 @@ async fn another_node_at_this_address() {
     assert!(told[1].1.contains("node 3 is not among the peers of node 1"), "{told:?}");
     assert_eq!(shown(&a), Some(PeerRefusalKind::WrongNode));
     let mut told = [c.refusal().await.1, c.refusal().await.1];
-    // To node 3, whichever was last: that it was taken for another, or that it is a stranger.
+    // The status of node 3 shows whichever refusal came last.
     let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::Stranger];
     assert!(shown(&c).is_some_and(|kind| kinds.contains(&kind)));
     told.sort();
@@ -87,7 +87,7 @@ async fn another_node_at_this_address() {
 }
 
 #[tokio::test]
-async fn our_own_id() {
+async fn own_node_id_is_refused() {
     let a = listen().await;
     let address = a.local_addr();
     let mut a = Member::start(a, &identity(1), &[(2, address)], options());
@@ -99,7 +99,7 @@ async fn our_own_id() {
         assert!(String::from_utf8_lossy(&refusal.head).contains("two processes call themselves node 1"));
         speaker.is_hung_up().await;
     }
-    // The member dials itself under the name of node 2, too, which is no different.
+    // The member also dials itself as node 2, which causes the same refusal.
     let later = a.for_a_while(A_WHILE).await;
     let told = later
         .iter()
@@ -108,13 +108,13 @@ async fn our_own_id() {
 }
 
 #[tokio::test]
-async fn two_processes_under_one_id() {
+async fn second_process_with_same_id_is_refused() {
     let (mut a, address, _held) = Member::alone().await;
     let (first, second) = (identity(2), identity(2));
     let mut older = Speaker::greet(address, &first, 1).await;
     let _newer = Speaker::greet(address, &second, 1).await;
     older.is_hung_up().await;
-    // An incarnation that ended does not return: so it has not ended.
+    // A replaced incarnation that connects again must still be running, so 2 processes share the ID.
     let mut older = Speaker::call(address, &hello([1, 1], &first, 1)).await;
     assert_eq!(older.hear().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
@@ -123,9 +123,9 @@ async fn two_processes_under_one_id() {
     assert_eq!(shown(&a), Some(PeerRefusalKind::SameNode));
 }
 
-/// An operator starts another node with the ID of a running one, and a data folder of its own.
+/// An operator starts a second node with the ID of a running member and its own data directory.
 #[tokio::test]
-async fn a_mistaken_number_costs_the_member_nothing() {
+async fn duplicate_id_does_not_displace_connected_member() {
     let (mut a, address, _held) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
     let mut there = Speaker::greet(address, &member, 1).await;
@@ -135,9 +135,9 @@ async fn a_mistaken_number_costs_the_member_nothing() {
     assert_eq!(a.frame().await.1, frame(b"still here"));
 }
 
-/// The member is started again, and the other one has been quicker.
+/// The member restarts, and a process with the same ID and another store has connected first.
 #[tokio::test]
-async fn a_mistaken_number_does_not_keep_out_the_member_that_returns() {
+async fn duplicate_id_does_not_lock_out_restarted_member() {
     let (mut a, address, _held) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
     a.tcp.set_store(member.node, Some(member.store));
@@ -149,25 +149,25 @@ async fn a_mistaken_number_does_not_keep_out_the_member_that_returns() {
     assert!(!accepts(address, &mistaken).await, "the member is there");
 }
 
-/// Whether a node accepts this incarnation of node 2, which then disconnects.
+/// Returns whether the node at `address` accepts this incarnation of node 2, and then disconnects.
 async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
     let mut speaker = Speaker::call(address, &hello([1, 1], incarnation, 1)).await;
     speaker.hear().await.unwrap().kind == HELLO
 }
 
 #[tokio::test]
-async fn a_late_hello_of_a_dead_process_does_not_lock_out_the_living_one() {
+async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     let (mut a, address, _held) = Member::alone().await;
     let (dead, living) = (identity(2), identity(2));
     let mut before = Speaker::greet(address, &living, 1).await;
     assert!(accepts(address, &dead).await, "never seen, it counts as newer");
     before.is_hung_up().await;
-    // Refused at most until the end of the dead connection is seen.
+    // The live process is refused only until the node sees the dead connection close.
     let patience = Instant::now() + Duration::from_secs(20);
     while !accepts(address, &living).await {
         assert!(Instant::now() < patience, "the living process stays locked out");
     }
-    // A process that sent frames was running. Though it is cut off, no other process that runs as long may replace it.
+    // An incarnation that has sent frames is not replaced by an earlier incarnation, even while disconnected.
     let newer = identity(2);
     let mut speaker = Speaker::greet(address, &newer, 1).await;
     speaker.say(&Wire::message(1, b"alive").bytes()).await;
@@ -182,7 +182,7 @@ async fn a_late_hello_of_a_dead_process_does_not_lock_out_the_living_one() {
 }
 
 #[tokio::test]
-async fn a_caller_of_another_version() {
+async fn inbound_incompatible_version_is_refused() {
     let (mut a, address, _held) = Member::alone().await;
     let newer = identity(2);
     for _ in 0..3 {
@@ -205,7 +205,7 @@ async fn a_caller_of_another_version() {
 }
 
 #[tokio::test]
-async fn an_answerer_of_another_version() {
+async fn outbound_incompatible_version_is_refused() {
     let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let me = identity(1);
     let mut a = Member::start(listen().await, &me, &[(2, b.local_addr().unwrap())], options());

@@ -1,4 +1,4 @@
-//! A peer that sends invalid frames after a valid handshake: recorded traffic, mutated and played back.
+//! Fuzzes a running transport: replays mutated recordings of a connection after a valid handshake.
 
 use consensus_api::{Identity, Lane, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -8,10 +8,10 @@ use tokio::time::{Duration, timeout};
 use crate::member::{Member, frame, identity, listen, nowhere, options};
 use crate::speaker::{HELLO, Speaker, Wire, hello};
 
-/// Sessions played back.
+/// Number of replayed connections.
 const PLAYS: u64 = 300;
 
-/// What a member sends on a connection for consensus, from its hello on.
+/// Records the bytes that a member sends on a consensus connection, starting with its hello.
 async fn recorded() -> Vec<u8> {
     let answerer = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = answerer.local_addr().unwrap();
@@ -35,13 +35,13 @@ async fn recorded() -> Vec<u8> {
     bytes
 }
 
-/// The same numbers for every run.
+/// Returns the next number of a deterministic generator (LCG).
 fn chance(seed: &mut u64) -> usize {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) as usize
 }
 
-/// Changes something behind the hello; every other time with the checksums made right again.
+/// Mutates the bytes after the hello. Repairs the checksums in half of the cases.
 fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
     let mut bytes = session.to_vec();
     for _ in 0..=chance(seed) % 4 {
@@ -73,7 +73,7 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn nothing_a_peer_says_hurts() {
+async fn mutated_traffic_does_not_affect_other_peers() {
     let session = recorded().await;
     let hello_len = 32 + usize::from(session[8]);
     let (_held, nowhere) = nowhere();
@@ -91,7 +91,7 @@ async fn nothing_a_peer_says_hurts() {
         let ended = timeout(Duration::from_secs(20), peer.read_to_end(&mut said)).await;
         assert!(ended.is_ok(), "play {play}: it holds on to a peer that has nothing more to say");
         assert!(said.is_empty() || said[3] == HELLO, "play {play}");
-        // Another peer is served meanwhile, on the connection it had.
+        // Another peer is still served on its existing connection.
         sequence += 1;
         honest.say(&Wire::message(sequence, &sequence.to_le_bytes()).bytes()).await;
         loop {

@@ -1,4 +1,4 @@
-//! What was logged.
+//! Captures the log output of the test process.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, Once};
@@ -19,12 +19,12 @@ impl Write for Journal {
     }
 }
 
-/// Begins to keep the log of this process.
+/// Installs the capturing subscriber, once per process.
 pub(crate) fn start() {
     START.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Journal).init());
 }
 
-/// The lines that hold all of these texts.
+/// Returns the number of log lines that contain all of `texts`.
 pub(crate) fn lines_with(texts: &[&str]) -> usize {
     assert!(START.is_completed(), "the test must call `journal::start` first");
     let written = WRITTEN.lock().unwrap();

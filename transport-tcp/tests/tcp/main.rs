@@ -1,6 +1,6 @@
-//! The transport over real sockets on the loopback interface, one chapter per promise.
+//! Integration tests of the transport over real sockets on the loopback interface.
 
-#![allow(clippy::unwrap_used)] // a test fails by panicking, wherever in it
+#![allow(clippy::unwrap_used)] // a test fails by panicking, in its helpers too
 
 mod addresses;
 mod bounds;

@@ -1,4 +1,4 @@
-//! Members of a cluster, as a node would see them.
+//! [`Member`]: a test fixture that drives a transport as a node would.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -14,14 +14,15 @@ use quorate_transport_tcp::{Listener, Options, Tcp};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
-/// Longer than anything here takes on a busy machine; only a failing test waits for it.
+/// Generous timeout, which only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// An attached transport.
 pub(crate) struct Member {
     pub(crate) tcp: Tcp,
 }
 
-/// A new incarnation of a node, as its peers in these tests expect it.
+/// Returns the identity of a new incarnation of `node`.
 pub(crate) fn identity(node: u64) -> Identity {
     static INCARNATIONS: AtomicU64 = AtomicU64::new(1);
     Identity {
@@ -33,7 +34,7 @@ pub(crate) fn identity(node: u64) -> Identity {
     }
 }
 
-/// Short waits, so that tests are.
+/// Returns a configuration with a short backoff, which keeps the tests fast.
 pub(crate) fn options() -> Options {
     Options {
         reconnect_wait_min: Duration::from_millis(2),
@@ -47,7 +48,7 @@ pub(crate) async fn listen() -> Listener {
     Tcp::listen("127.0.0.1:0").await.unwrap()
 }
 
-/// An address without a listener, reserved while the socket exists: another test may get a port that is only free.
+/// Returns an address without a listener. The socket reserves the port, which another test could otherwise bind.
 pub(crate) fn nowhere() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -73,13 +74,13 @@ impl Member {
         Self::attach(listener.with_peers(identity.node, peers).with_options(options), identity)
     }
 
-    /// Attaches a transport that was put together by hand.
+    /// Attaches a transport that the test has configured itself.
     pub(crate) fn attach(mut tcp: Tcp, identity: &Identity) -> Self {
         tcp.attach(identity).unwrap();
         Self { tcp }
     }
 
-    /// Two members that are to meet, over the transports that `equip` makes of plain ones.
+    /// Starts nodes 1 and 2 as peers, with `configure` applied to each transport.
     pub(crate) async fn pair_with(equip: impl Fn(Tcp, u64) -> Tcp) -> [Self; 2] {
         let (a, b) = (listen().await, listen().await);
         let peers = [(1, a.local_addr()), (2, b.local_addr())];
@@ -89,7 +90,8 @@ impl Member {
         })
     }
 
-    /// Node 1, and where it listens. It dials node 2 in vain, which a test plays. The socket keeps that address free.
+    /// Starts node 1 with an unreachable peer 2, which the test can impersonate. Also returns the address of node 1, and the socket that
+    /// reserves the address of node 2.
     pub(crate) async fn alone() -> (Self, SocketAddr, TcpSocket) {
         let (held, nowhere) = nowhere();
         let member = Self::start(listen().await, &identity(1), &[(2, nowhere)], options());
@@ -97,13 +99,13 @@ impl Member {
         (member, address, held)
     }
 
-    /// Node 1, and the listener at which it dials node 2, which a test plays.
+    /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test impersonates.
     pub(crate) async fn dialling(options: Options) -> (Self, TcpListener) {
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
         (Self::start(listen().await, &identity(1), &[(2, peer.local_addr().unwrap())], options), peer)
     }
 
-    /// Two members that are to meet.
+    /// Starts nodes 1 and 2 as peers, without waiting for a connection.
     pub(crate) async fn pair(options: Options) -> (Self, Self) {
         Self::pair_as([identity(1), identity(2)], options).await
     }
@@ -116,7 +118,7 @@ impl Member {
         (a, b)
     }
 
-    /// Two members that have met.
+    /// Starts nodes 1 and 2 as peers, and waits until both are connected.
     pub(crate) async fn connected_pair(options: Options) -> (Self, Self) {
         let (mut a, mut b) = Self::pair(options).await;
         a.until(&TransportEvent::Connected(NodeId(2))).await;
@@ -133,19 +135,19 @@ impl Member {
         timeout(PATIENCE, next).await.expect("something arrives")
     }
 
-    /// Waits for an arrival, whatever comes before.
+    /// Waits for the event `awaited`, and discards earlier events.
     pub(crate) async fn until(&mut self, awaited: &TransportEvent) {
         while self.next().await != *awaited {}
     }
 
-    /// Waits until frames get through to its first peer.
+    /// Waits until the connection to the first peer is open.
     pub(crate) async fn until_open(&self) {
         while self.tcp.peers()[0].reach != ConnectionState::Open {
             sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// The next frame, whatever else comes before.
+    /// Returns the next frame, and discards other events.
     pub(crate) async fn frame(&mut self) -> (NodeId, Frame) {
         loop {
             if let TransportEvent::Frame { from, frame } = self.next().await {
@@ -154,7 +156,7 @@ impl Member {
         }
     }
 
-    /// The next refusal, whatever else comes before.
+    /// Returns the next refusal, and discards other events.
     pub(crate) async fn refusal(&mut self) -> (Option<NodeId>, String) {
         loop {
             if let TransportEvent::Refused { peer, reason } = self.next().await {
@@ -163,7 +165,7 @@ impl Member {
         }
     }
 
-    /// Sends to each other, and both arrive.
+    /// Sends a frame in each direction between node 1 (`self`) and node 2, and asserts that both frames arrive.
     pub(crate) async fn talk(&mut self, other: &mut Self) {
         self.send(2, Lane::Data, &frame(b"there"));
         assert_eq!(other.frame().await, (NodeId(1), frame(b"there")));
@@ -171,7 +173,7 @@ impl Member {
         assert_eq!(self.frame().await, (NodeId(2), frame(b"and back")));
     }
 
-    /// All that arrives within a while.
+    /// Returns all events that arrive within `wait`.
     pub(crate) async fn for_a_while(&mut self, wait: Duration) -> Vec<TransportEvent> {
         let mut arrivals = Vec::new();
         let gather = async {

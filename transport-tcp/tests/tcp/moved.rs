@@ -1,4 +1,4 @@
-//! Machines that have got new addresses, and names that lead astray.
+//! Tests of peers whose address has changed, and of invalid addresses.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use quorate_transport_tcp::{Options, Tcp};
 use crate::journal::lines_with;
 use crate::member::{Member, frame, identity, listen, nowhere, options};
 
-/// The members' log has the address that node 2 had before all machines moved; this node was started with today's.
+/// The log has the address that node 2 had before all machines moved. Node 1 is configured with the current address.
 #[tokio::test]
-async fn a_peer_is_found_at_the_address_given_at_the_start() {
+async fn stale_log_address_falls_back_to_configured_address() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let (_held, before) = nowhere();
@@ -21,15 +21,15 @@ async fn a_peer_is_found_at_the_address_given_at_the_start() {
     a.until_open().await;
     a.talk(&mut b).await;
     assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string());
-    // The new address is set on all members, and nothing else happens.
+    // Setting the address that is already in use causes no reconnect.
     a.tcp.set_address(NodeId(2), &peers[1].1.to_string());
     a.talk(&mut b).await;
     assert_eq!(a.for_a_while(Duration::from_millis(50)).await, []);
 }
 
-/// Another member has got the address that node 2 had.
+/// Node 3 now listens at the former address of node 2.
 #[tokio::test]
-async fn another_member_at_the_old_address_is_no_hindrance() {
+async fn other_member_at_old_address_is_skipped() {
     let (a, b, c) = (listen().await, listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr()), (3, c.local_addr())];
     let _c = Member::start(c, &identity(3), &[], options());
@@ -41,9 +41,9 @@ async fn another_member_at_the_old_address_is_no_hindrance() {
     a.talk(&mut b).await;
 }
 
-/// The member was only down: it returns at its old address, so no address has to be set.
+/// Both addresses lead to the peer, and the address from the log takes precedence over the configured address.
 #[tokio::test]
-async fn an_address_that_was_set_and_leads_to_the_peer_counts() {
+async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let port = b.local_addr().port();
     let (given, set) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
@@ -60,7 +60,7 @@ async fn an_address_that_was_set_and_leads_to_the_peer_counts() {
 }
 
 #[tokio::test]
-async fn what_is_no_address_is_refused_at_once() {
+async fn invalid_address_is_refused_at_once() {
     crate::journal::start();
     let refused = Tcp::bind(1, [(1, "127.0.0.1")]).await.unwrap_err().to_string();
     assert!(refused.contains("it has no port; write 127.0.0.1:PORT"), "{refused}");
@@ -72,7 +72,7 @@ async fn what_is_no_address_is_refused_at_once() {
         refused.contains("node 2 cannot be dialled: \"10.0.0.2\" is no address: it has no port"),
         "{refused}"
     );
-    // A node calls itself by no address: the first release took anything in its place.
+    // A node's own address may be invalid, because the first release accepted any text there.
     let mut tcp = Tcp::listen("127.0.0.1:0").await.unwrap().with_peers(1, [(1, "myself")]);
     tcp.attach(&identity(1)).unwrap();
     assert_eq!(tcp.advertised_address(), None);
@@ -87,7 +87,7 @@ async fn what_is_no_address_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn the_loss_and_return_of_a_peer_are_logged_once() {
+async fn peer_outage_and_recovery_are_logged_once() {
     let (held, gone) = nowhere();
     let a = listen().await;
     let at_a = a.local_addr();

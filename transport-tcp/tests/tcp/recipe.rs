@@ -1,4 +1,4 @@
-//! The commands in the documentation of `Tls`, run to the letter: what they make is what two members meet with.
+//! Runs the openssl commands from the documentation of `Tls` verbatim, and connects 2 members with the resulting certificates.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use quorate_transport_tcp::Tls;
 
 use crate::member::Member;
 
-/// The block of commands in the documentation.
+/// Returns the shell commands from the documentation of `Tls`.
 fn recipe() -> String {
     let source = include_str!("../../src/tls.rs");
     let mut lines = source.lines().skip_while(|line| *line != "/// ```sh").skip(1);
@@ -23,7 +23,7 @@ fn run(script: &str, folder: &Path) {
 }
 
 #[tokio::test]
-async fn what_the_documented_commands_make_lets_members_meet() {
+async fn documented_openssl_commands_make_working_certificates() {
     let is_there = |program: &str, word| Command::new(program).arg(word).output().is_ok();
     if !is_there("openssl", "version") || !is_there("bash", "--version") {
         println!("skipped: openssl and bash are needed");
@@ -33,7 +33,7 @@ async fn what_the_documented_commands_make_lets_members_meet() {
     std::fs::create_dir(&folder).unwrap();
     let whole = recipe();
     run(&whole, &folder);
-    // "Once per cluster, then once per node": the second command on, for node 1.
+    // Repeat the per-node commands for node 1.
     let at = whole.match_indices("openssl req").nth(1).unwrap().0;
     run(&whole[at..].replace("node-2", "node-1").replace("node 2", "node 1"), &folder);
     let tls = |id: u64| {

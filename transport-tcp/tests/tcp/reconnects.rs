@@ -1,4 +1,4 @@
-//! Connections open, break, and open again.
+//! Tests of connecting, of detecting broken connections, and of reconnecting.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,13 +17,13 @@ pub(crate) async fn listen_again(address: SocketAddr) -> Listener {
     loop {
         match Tcp::listen(address).await {
             Ok(listener) => return listener,
-            Err(_) => tokio::task::yield_now().await, // the tasks of the old one are ending
+            Err(_) => tokio::task::yield_now().await, // the tasks of the old listener are still ending
         }
     }
 }
 
 #[tokio::test]
-async fn a_peer_restarts() {
+async fn restarted_peer_reconnects() {
     let (mut a, b) = Member::connected_pair(options()).await;
     let (a_at, b_at) = (a.tcp.local_addr(), b.tcp.local_addr());
     drop(b);
@@ -41,7 +41,7 @@ async fn a_peer_restarts() {
 }
 
 #[tokio::test]
-async fn a_peer_that_starts_is_dialled_at_once_however_long_the_backoff_is() {
+async fn starting_peer_is_dialled_without_backoff() {
     let day = Duration::from_secs(24 * 3600);
     let patient = Options { reconnect_wait_min: day, reconnect_wait_max: day, ..options() };
     let (held, b_at) = nowhere();
@@ -57,7 +57,7 @@ async fn a_peer_that_starts_is_dialled_at_once_however_long_the_backoff_is() {
 }
 
 #[tokio::test]
-async fn a_peer_that_never_started_is_reported_unreachable_once() {
+async fn never_started_peer_is_reported_unreachable_once() {
     let (_held, gone) = nowhere();
     let peers = [(2, gone.to_string()), (3, "name.invalid:7000".to_owned())];
     let mut a = Member::attach(listen().await.with_peers(1, &peers).with_options(options()), &identity(1));
@@ -68,7 +68,7 @@ async fn a_peer_that_never_started_is_reported_unreachable_once() {
 }
 
 #[tokio::test]
-async fn a_peer_has_a_name() {
+async fn peer_is_reached_by_host_name() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let names = peers.map(|(node, address)| (node, format!("localhost:{}", address.port())));
@@ -79,14 +79,14 @@ async fn a_peer_has_a_name() {
 }
 
 #[tokio::test]
-async fn a_peer_that_vanishes_silently_is_detected() {
+async fn unresponsive_peer_times_out() {
     let options = Options { silence_max: Duration::from_millis(200), ..options() };
     let (mut a, b) = Member::dialling(options).await;
-    // Its system still accepts bytes, but no process answers a ping.
+    // The peer's OS still accepts bytes, but no process responds to pings.
     let me = identity(2);
     let mut answered = Speaker::answer(&b, &me, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    // On the connection the other way, nothing comes.
+    // The inbound connection stays idle too.
     let mut dialled = Speaker::greet(a.tcp.local_addr(), &me, 1).await;
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     assert_eq!(answered.hear().await.unwrap().kind, PING);
@@ -95,7 +95,7 @@ async fn a_peer_that_vanishes_silently_is_detected() {
 }
 
 #[tokio::test]
-async fn a_peer_that_takes_nothing_is_found_out() {
+async fn peer_that_stops_reading_times_out() {
     let options = Options { silence_max: Duration::from_millis(200), ..options() };
     let (mut a, b) = Member::dialling(options).await;
     let _reads_nothing = Speaker::answer(&b, &identity(2), 1).await;
@@ -107,10 +107,10 @@ async fn a_peer_that_takes_nothing_is_found_out() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_stays() {
+async fn idle_connection_stays_open() {
     let options = Options { silence_max: Duration::from_millis(200), ..options() };
     let (mut a, mut b) = Member::connected_pair(options).await;
-    // The bulk connections are dialled now.
+    // Open a bulk connection too.
     a.send(2, Lane::Bulk, &frame(b"bulk"));
     b.frame().await;
     assert_eq!(a.for_a_while(Duration::from_secs(1)).await, []);
@@ -123,7 +123,7 @@ async fn an_idle_connection_stays() {
 }
 
 #[tokio::test]
-async fn a_new_connection_silences_the_old_one() {
+async fn new_connection_closes_old_connection() {
     let (mut a, a_at, _held) = Member::alone().await;
     let me = identity(2);
     let mut old = Speaker::greet(a_at, &me, 1).await;
@@ -137,9 +137,9 @@ async fn a_new_connection_silences_the_old_one() {
     assert_eq!(a.frame().await.1, frame(b"second"));
 }
 
-/// What it carried is asked for again. The entries have a connection of their own, which stays.
+/// The node requests lost bulk data again. Entries use the consensus connection, which stays open.
 #[tokio::test]
-async fn a_lost_bulk_connection_disturbs_no_other_lane() {
+async fn lost_bulk_connection_does_not_affect_other_lanes() {
     let me = identity(2);
     let (mut a, b) = Member::dialling(options()).await;
     let mut consensus = Speaker::answer(&b, &me, 1).await;
@@ -153,7 +153,7 @@ async fn a_lost_bulk_connection_disturbs_no_other_lane() {
 }
 
 #[tokio::test]
-async fn a_dropped_transport_leaves_nothing_behind() {
+async fn dropped_transport_closes_all_sockets() {
     let (a, mut b) = Member::connected_pair(options()).await;
     let a_at = a.tcp.local_addr();
     let mut silent = Speaker::dial(a_at).await;
@@ -164,7 +164,7 @@ async fn a_dropped_transport_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn what_keeps_a_transport_from_starting() {
+async fn invalid_setup_fails_at_start() {
     let peers = [(1, "127.0.0.1:0")];
     let says = |error: consensus_api::TransportError, words: &str| {
         assert!(error.to_string().contains(words), "{error}");
@@ -189,9 +189,9 @@ async fn what_keeps_a_transport_from_starting() {
     says(tcp.attach(&me).unwrap_err(), "attached already");
 }
 
-/// A node may be bound in one runtime and run in another.
+/// A transport may be bound in one runtime and attached in another.
 #[test]
-fn a_transport_moves_between_runtimes() {
+fn transport_moves_between_runtimes() {
     let runtime =
         || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let (a, b) = runtime().block_on(async { (listen().await, listen().await) });
@@ -205,11 +205,11 @@ fn a_transport_moves_between_runtimes() {
 }
 
 #[tokio::test]
-async fn a_peer_joins_moves_and_is_forgotten() {
+async fn peer_can_be_added_moved_and_removed() {
     let mut a = Member::start(listen().await, &identity(1), &[], options());
     let a_at = a.tcp.local_addr();
     let me = identity(2);
-    // Unknown, it is refused; then it is added, and both ways open.
+    // The unknown peer is refused. Once the peer is added, both directions connect.
     let b = listen().await;
     let first = b.local_addr();
     let mut b = Member::start(b, &me, &[(1, a_at)], options());
@@ -221,7 +221,7 @@ async fn a_peer_joins_moves_and_is_forgotten() {
     b.until_open().await;
     b.send(1, Lane::Data, &frame(b"thanks"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"thanks")));
-    // It moves while its old process still runs.
+    // The peer moves while its old process still runs.
     let again = listen().await;
     a.tcp.set_address(NodeId(2), &again.local_addr().to_string());
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
@@ -230,13 +230,13 @@ async fn a_peer_joins_moves_and_is_forgotten() {
     a.until_open().await;
     a.send(2, Lane::Data, &frame(b"here"));
     assert_eq!(moved.frame().await.1, frame(b"here"));
-    // The same address again changes nothing.
+    // Setting the same address again changes nothing.
     let shown = a.tcp.peers();
     a.tcp.set_address(NodeId(2), &shown[0].address);
     moved.until_open().await;
     moved.send(1, Lane::Data, &frame(b"from here"));
     assert_eq!(a.frame().await.1, frame(b"from here"));
-    // Forgotten, it neither reaches nor is reached.
+    // After `forget`, both directions are disconnected.
     a.tcp.forget(NodeId(2));
     assert_eq!(a.tcp.send(NodeId(2), Lane::Data, frame(b"")), Err(SendError::UnknownPeer));
     assert_eq!(a.tcp.peers(), []);
@@ -247,7 +247,7 @@ async fn a_peer_joins_moves_and_is_forgotten() {
 }
 
 #[tokio::test]
-async fn the_state_of_every_connection_is_shown() {
+async fn status_shows_state_of_every_connection() {
     let (_held, gone) = nowhere();
     let b = listen().await;
     let peers = [(2, b.local_addr()), (3, gone)];
@@ -260,7 +260,7 @@ async fn the_state_of_every_connection_is_shown() {
         (a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address),
         (ConnectionState::Closed, &*gone.to_string())
     );
-    // Another engine answers: refused, and shown so until it is the right one.
+    // A peer with another engine is refused. The status shows the refusal until a matching peer connects.
     let b_at = b.local_addr();
     let wrong = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
     let a_at = a.tcp.local_addr();

@@ -1,4 +1,4 @@
-//! With a shared secret, a node refuses peers that do not know it.
+//! Tests of authentication by a shared secret.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn secret(words: &str) -> Secret {
     Secret::new(words).unwrap()
 }
 
-/// Two members with these secrets, that have not met.
+/// Starts 2 members with these secrets, without waiting for a connection.
 async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
     let equip = |tcp: Tcp, node: u64| match &secrets[node as usize - 1] {
         Some(secret) => tcp.with_secret(secret.clone()),
@@ -25,7 +25,7 @@ async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
     Member::pair_with(equip).await
 }
 
-/// Both report the cause, in the log and in the status, and nothing arrives.
+/// Asserts that both members report a refusal that contains `text`, that both show it in their status, and that no frame arrives.
 async fn refuse_each_other(mut members: [Member; 2], words: &str) {
     for (at, other) in [(0, 2), (1, 1)] {
         members[at].send(other, consensus_api::Lane::Data, &frame(b"not for you"));
@@ -44,27 +44,27 @@ async fn refuse_each_other(mut members: [Member; 2], words: &str) {
 }
 
 #[tokio::test]
-async fn peers_with_the_same_secret_connect() {
+async fn same_secret_connects() {
     let [mut a, mut b] = pair([SAME, SAME].map(|words| Some(secret(words)))).await;
     a.talk(&mut b).await;
 }
 
 #[tokio::test]
-async fn who_knows_another_is_refused() {
+async fn different_secret_is_refused() {
     let members = pair([SAME, "another secret, alas"].map(|words| Some(secret(words)))).await;
     refuse_each_other(members, "were given different secrets; give all nodes the same").await;
 }
 
 #[tokio::test]
-async fn who_knows_none_is_refused() {
+async fn missing_secret_is_refused() {
     let members = pair([Some(secret(SAME)), None]).await;
     refuse_each_other(members, "node 1 demands proof of a shared secret, and node 2 was given none").await;
 }
 
-/// Notepad and PowerShell save a text in forms of their own. Versions before this one took them as they are: a cluster that has
-/// the same file everywhere is upgraded member by member.
+/// Notepad and PowerShell may save text as UTF-16. Earlier versions use the raw bytes of such a file as the secret, and a rolling upgrade
+/// must work with the same file on all members.
 #[tokio::test]
-async fn a_secret_is_the_same_however_it_was_saved() {
+async fn utf_16_secret_file_matches_old_and_new_versions() {
     let in_utf_16 = SAME.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
     let saved = [&[0xff, 0xfe][..], &in_utf_16].concat();
     let file = std::env::temp_dir().join(format!("quorate-secret-in-utf-16-{}", std::process::id()));
@@ -79,7 +79,7 @@ async fn a_secret_is_the_same_however_it_was_saved() {
     }
 }
 
-/// A hello that promises a proof.
+/// Returns a hello that offers and requires a proof of the secret.
 fn promising(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
     let mut bytes = hello([1, 1], me, 1);
     let tail = bytes.len() - 40;
@@ -89,14 +89,14 @@ fn promising(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_proof_cannot_be_sent_back_or_played_again() {
+async fn guessed_proof_is_refused_and_nonce_is_fresh() {
     let (_held, nowhere) = nowhere();
     let tcp = listen().await.with_peers(1, [(2, nowhere)]).with_options(options());
     let mut a = Member::attach(tcp.with_secret(secret(SAME)), &identity(1));
     let me = identity(2);
     let mut nonces = Vec::new();
     for _ in 0..2 {
-        // It repeats the hello of the other side with few changes, and guesses the proof.
+        // The peer sends the same hello each time, and guesses the proof.
         let mut speaker = Speaker::call(a.tcp.local_addr(), &promising(&me, [7; 32])).await;
         let answer = speaker.hear().await.unwrap();
         assert_eq!(answer.kind, HELLO);
@@ -111,7 +111,7 @@ async fn a_proof_cannot_be_sent_back_or_played_again() {
 }
 
 #[tokio::test]
-async fn a_caller_without_proof_disturbs_nobody() {
+async fn unauthenticated_connection_does_not_displace_peer() {
     let [mut a, mut b] = pair([SAME, SAME].map(|words| Some(secret(words)))).await;
     a.talk(&mut b).await;
     // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.

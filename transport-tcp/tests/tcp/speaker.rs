@@ -1,5 +1,5 @@
-//! A peer that a test drives frame by frame, with valid or invalid bytes. Written from `docs/wire-format.md`, not from the crate, so that
-//! the two prove each other.
+//! [`RawPeer`]: a peer that a test drives frame by frame, with valid or invalid bytes. Implemented from `docs/wire-format.md` without the
+//! crate's code, so that the specification and the crate check each other.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) const PONG: u8 = 5;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A frame's fields, to be set wrongly at will.
+/// The fields of a frame, which a test may set to invalid values.
 #[derive(Clone)]
 pub(crate) struct Wire {
     pub(crate) version: u8,
@@ -57,7 +57,7 @@ impl Wire {
     }
 }
 
-/// A hello's payload.
+/// Encodes the payload of a hello.
 pub(crate) fn hello(versions: [u8; 2], me: &Identity, to: u64) -> Vec<u8> {
     let mut out = versions.to_vec();
     out.extend([0, 0]);
@@ -71,10 +71,11 @@ pub(crate) fn hello(versions: [u8; 2], me: &Identity, to: u64) -> Vec<u8> {
         out.extend(name.as_bytes());
     }
     out.extend(1u32.to_le_bytes()); // offers to skip frames of other groups
-    out.extend([0; 4 + 32]); // demands nothing, and needs no nonce
+    out.extend([0; 4 + 32]); // no required features, and a zero nonce
     out
 }
 
+/// A TCP connection on which a test sends and receives raw frames.
 pub(crate) struct Speaker {
     pub(crate) stream: TcpStream,
 }
@@ -84,7 +85,7 @@ impl Speaker {
         Self { stream: TcpStream::connect(address).await.unwrap() }
     }
 
-    /// Dials and says this hello.
+    /// Connects and sends `hello`.
     pub(crate) async fn call(address: SocketAddr, hello: &[u8]) -> Self {
         let mut speaker = Self::dial(address).await;
         speaker.say(&Wire::hello(hello).bytes()).await;
@@ -98,7 +99,7 @@ impl Speaker {
         speaker
     }
 
-    /// Answers a dialler as the node `me`.
+    /// Accepts a connection and completes the handshake as node `me`.
     pub(crate) async fn answer(listener: &TcpListener, me: &Identity, peer: u64) -> Self {
         let (stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
         let mut speaker = Self { stream };
@@ -111,7 +112,7 @@ impl Speaker {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// The next frame, or `None` when the other side has closed.
+    /// Returns the next frame, or `None` if the other side has closed the connection.
     pub(crate) async fn hear(&mut self) -> Option<Wire> {
         let mut header = [0; 32];
         let read =

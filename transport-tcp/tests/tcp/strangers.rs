@@ -1,4 +1,4 @@
-//! A node closes invalid connections with a reason, and continues to serve its peers.
+//! Tests that a node closes a connection on invalid input, logs the reason, and continues to serve its peers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,8 +13,7 @@ use crate::journal::lines_with;
 use crate::member::{Member, frame, identity, nowhere, options};
 use crate::speaker::{HELLO, MESSAGE, PING, PONG, Speaker, Wire, hello};
 
-/// Two connected members. A caller then sends these bytes to the first, which disconnects it, with the reason in the log; and the second is
-/// still served, over the connection it had.
+/// Sends `bytes` to a member on a new connection. Asserts that the member closes the connection, logs `reason` once, and still serves its peer.
 async fn is_hung_up_on(bytes: &[u8], reason: &str) {
     let (mut a, mut b) =
         Member::connected_pair(Options { handshake_wait_max: Duration::from_millis(300), ..options() }).await;
@@ -37,12 +36,12 @@ async fn still_talk(a: &mut Member, b: &mut Member) {
 }
 
 #[tokio::test]
-async fn http() {
+async fn http_request_closes_connection() {
     is_hung_up_on(b"GET / HTTP/1.1\r\n\r\n", "it may speak HTTP").await;
 }
 
 #[tokio::test]
-async fn tls() {
+async fn tls_to_plaintext_node_is_reported() {
     let (mut a, mut b) = Member::connected_pair(options()).await;
     let mut caller = Speaker::dial(a.tcp.local_addr()).await;
     caller.say(&[0x16, 0x03, 0x01, 0x02, 0x00]).await;
@@ -52,46 +51,46 @@ async fn tls() {
 }
 
 #[tokio::test]
-async fn garbage() {
+async fn garbage_closes_connection() {
     is_hung_up_on(&[0xa5; 5_000], "it does not speak this protocol").await;
 }
 
 #[tokio::test]
-async fn silence() {
+async fn missing_hello_times_out() {
     is_hung_up_on(b"", "no handshake within 300 ms").await;
 }
 
 #[tokio::test]
-async fn half_a_hello() {
+async fn truncated_hello_times_out() {
     let whole = Wire::hello(&hello([1, 1], &identity(2), 1)).bytes();
     is_hung_up_on(&whole[..whole.len() - 1], "no handshake within 300 ms").await;
 }
 
 #[tokio::test]
-async fn a_hello_that_is_none() {
+async fn malformed_hello_closes_connection() {
     is_hung_up_on(&Wire::hello(b"good morning").bytes(), "its hello cannot be read").await;
 }
 
 #[tokio::test]
-async fn a_hello_too_large_to_be_one() {
+async fn oversized_hello_closes_connection() {
     is_hung_up_on(&Wire::hello(&[0; 2_000]).bytes()[..32], "a frame of 2000 bytes exceeds the limit of 1024")
         .await;
 }
 
 #[tokio::test]
-async fn a_message_before_the_hello() {
+async fn message_before_hello_closes_connection() {
     let rude = Wire { version: 0, ..Wire::message(0, b"open up") };
     is_hung_up_on(&rude.bytes(), "a frame of kind Message has no place here").await;
 }
 
-/// Two connected members. The first accepts node 3, which a test plays. The socket keeps the address of node 3 free.
+/// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The socket reserves the address of node 3.
 async fn pair_that_knows_node_3(options: Options) -> (Member, Member, TcpSocket) {
     let ((a, b), (held, address)) = (Member::connected_pair(options).await, nowhere());
     a.tcp.set_address(NodeId(3), &address.to_string());
     (a, b, held)
 }
 
-/// Sends these bytes after a valid handshake, and is disconnected. Valid frames before them arrive, and nothing after them does.
+/// Sends `bytes` after a valid handshake. Asserts that the connection is closed with `reason`, and that only the earlier frames arrive.
 async fn peer_is_hung_up_on(bytes: &[u8], reason: &str) {
     let (mut a, mut b, _held) = pair_that_knows_node_3(options()).await;
     let rogue = identity(3);
@@ -111,7 +110,7 @@ async fn peer_is_hung_up_on(bytes: &[u8], reason: &str) {
 }
 
 #[tokio::test]
-async fn every_damaged_byte_of_a_header() {
+async fn corrupt_header_closes_connection() {
     let whole = Wire::message(2, b"damaged").bytes();
     for at in [2, 3, 4, 6, 7, 8, 12, 16, 20, 24, 28, 31] {
         let mut damaged = whole.clone();
@@ -121,7 +120,7 @@ async fn every_damaged_byte_of_a_header() {
 }
 
 #[tokio::test]
-async fn a_damaged_payload() {
+async fn corrupt_payload_closes_connection() {
     let mut damaged = Wire { body: b"entries".to_vec(), ..Wire::message(2, b"head") }.bytes();
     for at in [32, 36, 42] {
         damaged[at] ^= 1;
@@ -131,7 +130,7 @@ async fn a_damaged_payload() {
 }
 
 #[tokio::test]
-async fn a_length_beyond_the_limit() {
+async fn oversized_frame_closes_connection() {
     let mut header = Wire::message(2, b"").bytes();
     header[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
     header[12..16].copy_from_slice(&u32::MAX.to_le_bytes());
@@ -141,31 +140,31 @@ async fn a_length_beyond_the_limit() {
 }
 
 #[tokio::test]
-async fn a_frame_said_twice_or_left_out() {
+async fn repeated_or_skipped_sequence_closes_connection() {
     peer_is_hung_up_on(&Wire::message(1, b"before").bytes(), "frame 1 arrived where frame 2 was due").await;
     peer_is_hung_up_on(&Wire::message(7, b"later").bytes(), "frame 7 arrived where frame 2 was due").await;
 }
 
 #[tokio::test]
-async fn a_frame_of_another_version() {
+async fn wrong_frame_version_closes_connection() {
     let newer = Wire { version: 2, ..Wire::message(2, b"") };
     peer_is_hung_up_on(&newer.bytes(), "a frame of protocol version 2 on a connection of version 1").await;
 }
 
 #[tokio::test]
-async fn an_unknown_kind_that_matters() {
+async fn unknown_mandatory_kind_closes_connection() {
     let newer = Wire { kind: 99, ..Wire::message(2, b"") };
     peer_is_hung_up_on(&newer.bytes(), "a frame of the unknown kind 99").await;
 }
 
 #[tokio::test]
-async fn a_second_hello() {
+async fn second_hello_closes_connection() {
     let again = Wire { version: 1, sequence: 2, ..Wire::hello(&hello([1, 1], &identity(3), 1)) };
     peer_is_hung_up_on(&again.bytes(), "a frame of kind Hello has no place here").await;
 }
 
 #[tokio::test]
-async fn an_unknown_kind_that_does_not_matter_is_skipped_and_pings_are_answered() {
+async fn unknown_optional_kind_is_skipped_and_ping_gets_pong() {
     let (mut a, _b, _held) = pair_that_knows_node_3(options()).await;
     let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(3), 1).await;
     peer.say(&Wire { kind: 99, flags: 0, ..Wire::message(1, b"a new idea") }.bytes()).await;
@@ -177,7 +176,7 @@ async fn an_unknown_kind_that_does_not_matter_is_skipped_and_pings_are_answered(
 }
 
 #[tokio::test]
-async fn a_frame_of_another_group_is_skipped() {
+async fn frame_of_other_group_is_skipped() {
     let (mut a, _b, _held) = pair_that_knows_node_3(options()).await;
     let mut peer = Speaker::greet(a.tcp.local_addr(), &identity(3), 1).await;
     let mut other = Wire::message(1, b"for others").bytes();
@@ -190,10 +189,10 @@ async fn a_frame_of_another_group_is_skipped() {
 }
 
 #[tokio::test]
-async fn silent_connections_keep_no_peer_out() {
+async fn idle_connections_do_not_lock_out_peer() {
     let (mut a, mut b, _held) = pair_that_knows_node_3(Options {
         handshakes_max: 4,
-        handshake_wait_max: Duration::from_secs(600), // not what ends them
+        handshake_wait_max: Duration::from_secs(600), // only the limit may close these connections
         ..options()
     })
     .await;
