@@ -1,59 +1,125 @@
-//! [`ClientOptions`]: a client's timeouts. [`ClientPortOptions`]: the limits of a member's client listener.
+//! Released names that have a replacement.
 
+#![allow(deprecated, reason = "this module defines the deprecated items")]
+
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Options of a client.
+use consensus_api::{NodeId, Queryable, released_options};
+use node::Node;
+use tokio::net::ToSocketAddrs;
+
+use crate::{Client, ClientConfig, ClientListener, ClientListenerConfig, Endpoint, InProcess, Remote};
+
+#[doc(hidden)]
+#[deprecated(note = "use `ClientListener`")]
+pub type ClientPort = ClientListener;
+
+/// The predecessor of [`ClientConfig`]. Programs list every field, so no field can be added.
+#[doc(hidden)]
+#[deprecated(note = "use `ClientConfig`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientOptions {
-    /// The timeout of a request, retries on all members included. 30 s by default. After it, a command whose outcome is unknown ends as
-    /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
-    #[doc(alias = "timeout")]
     pub deadline: Duration,
-    /// The timeout of one attempt. 7 s by default: a little more than a node's own `request_deadline`.
-    #[doc(alias = "timeout")]
     pub attempt_max: Duration,
-    /// The first backoff after a failed attempt; it doubles up to a second. 20 ms by default. There is none after an unreachable or
-    /// removed member, unless all members are.
-    #[doc(alias = "backoff")]
     pub pause: Duration,
-    /// The replicas forget the session after this idle time; the client then opens another. 1 h by default; at most 7 days. If a
-    /// session expires before its first command arrives, the client asks for a longer time.
-    #[doc(alias = "session timeout")]
     pub session_idle_max: Duration,
 }
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        Self {
-            deadline: Duration::from_secs(30),
-            attempt_max: Duration::from_secs(7),
-            pause: Duration::from_millis(20),
-            session_idle_max: Duration::from_secs(60 * 60),
-        }
+        let ClientConfig { deadline, attempt_max, pause, session_idle_max } = ClientConfig::default();
+        Self { deadline, attempt_max, pause, session_idle_max }
     }
 }
 
-pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+impl From<ClientOptions> for ClientConfig {
+    fn from(options: ClientOptions) -> Self {
+        /// The shortest duration that `ClientConfig` allows.
+        const SHORTEST: Duration = Duration::from_millis(1);
+        let ClientOptions { deadline, attempt_max, pause, session_idle_max } = options;
+        // Released programs may set these 2 options to zero.
+        let (pause, session_idle_max) = (pause.max(SHORTEST), session_idle_max.max(SHORTEST));
+        Self { deadline, attempt_max, pause, session_idle_max }
+    }
+}
 
-/// Limits of a client listener, for programs that set every field. That is why no field can be added here:
-/// [`ClientListenerConfig`](crate::ClientListenerConfig) has all options, with their ranges.
+/// The predecessor of [`ClientListenerConfig`]. Programs list every field, so no field can be added.
+#[doc(hidden)]
+#[deprecated(note = "use `ClientListenerConfig`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientPortOptions {
-    /// The most connections. Further ones are refused with a reason. 1024 by default.
     pub connections_max: usize,
-    /// The most concurrent requests of one connection; more wait in the socket. 128 by default.
     pub requests_max: usize,
-    /// The memory of all requests under way; more wait in their sockets. Half of it is for requests over 64 KiB. A request takes its
-    /// share once it is received completely, or 64 KiB of it are. 64 MiB by default.
     pub bytes_max: usize,
-    /// The memory of all answers that clients have not read yet. Half of it is for answers over 64 KiB. An answer whose half is used up
-    /// is dropped, and its client retries. 64 MiB by default.
     pub answers_bytes_max: usize,
-    /// The idle timeout: a connection without requests for this long is closed. 10 min by default.
-    #[doc(alias("idle timeout", "keepalive"))]
     pub idle_max: Duration,
-    /// The timeout of each of these steps: the greeting, the first 64 KiB of a request once it has begun, the rest of it, and writing one
-    /// answer. 10 s by default.
-    #[doc(alias = "timeout")]
     pub frame_max: Duration,
+}
+
+released_options! {
+    ClientPortOptions => ClientListenerConfig {
+        connections_max, requests_max, bytes_max, answers_bytes_max, idle_max, frame_max,
+    }
+}
+
+impl<S: Queryable> Client<S> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `Client::with_config(InProcess::members(nodes), config)`")]
+    pub fn in_process<D: 'static>(
+        nodes: impl IntoIterator<Item = Node<S, D>>,
+        options: ClientOptions,
+    ) -> Self {
+        Self::new(InProcess::members(nodes), options)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `Client::with_config(Remote::members(cluster, members), config)`")]
+    pub fn remote<A: Into<String>>(
+        cluster: impl Into<String>,
+        members: impl IntoIterator<Item = (impl Into<NodeId>, A)>,
+        options: ClientOptions,
+    ) -> Self {
+        Self::new(Remote::members(cluster, members), options)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `with_config`")]
+    pub fn new(
+        members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
+        options: ClientOptions,
+    ) -> Self {
+        Self::with_config(members, options.into())
+    }
+}
+
+impl ClientListener {
+    #[doc(hidden)]
+    #[deprecated(note = "use `ClientListenerConfig::open`")]
+    pub async fn open<S: Queryable, D: 'static>(
+        address: impl ToSocketAddrs,
+        node: Node<S, D>,
+        options: ClientPortOptions,
+    ) -> io::Result<Self> {
+        ClientListenerConfig::from(options).open(address, node).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_options_have_config_defaults() {
+        assert_eq!(ClientListenerConfig::from(ClientPortOptions::default()), ClientListenerConfig::default());
+        assert_eq!(ClientConfig::from(ClientOptions::default()), ClientConfig::default());
+    }
+
+    #[test]
+    fn client_options_with_zero_durations_are_valid() {
+        let zero = Duration::ZERO;
+        let options = ClientOptions { pause: zero, session_idle_max: zero, ..ClientOptions::default() };
+        ClientConfig::from(options).check().unwrap();
+    }
 }

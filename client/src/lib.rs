@@ -32,52 +32,34 @@
 //! `protocol` has the messages and their encoding. `client` and `server` implement the two sides and do not import each other. `admin` builds
 //! on `client`.
 
-mod accept;
-mod access;
 mod admin;
-mod attempts;
-mod budget;
 mod client;
-mod client_credentials;
-#[cfg(feature = "tls")]
-mod client_tls;
-mod config;
-mod connection;
-mod dial;
-mod endpoint;
-mod greeting;
-mod keepalive;
-mod listener;
-#[cfg(feature = "tls")]
-mod listener_tls;
-mod members;
-mod options;
+mod compat;
+mod lock;
 mod panics;
-#[cfg(feature = "tls")]
-mod reloadable;
-mod remote;
-mod restore_listener;
-mod sequences;
+mod protocol;
+mod query;
 mod server;
-mod session;
-mod wire;
 
-pub use access::{ClientAccess, Permission};
 pub use admin::AdminClient;
-pub use admin::groups::GroupStatus;
 pub use client::Client;
-pub use client_credentials::ClientCredentials;
+pub use client::config::ClientConfig;
+pub use client::credentials::ClientCredentials;
+pub use client::endpoint::{Endpoint, InProcess};
+pub use client::remote::Remote;
 #[cfg(feature = "tls")]
-pub use client_tls::ClientTls;
-pub use config::{ClientConfig, ClientListenerConfig};
+pub use client::tls::ClientTls;
+#[doc(hidden)]
+#[allow(deprecated, reason = "released names")]
+pub use compat::{ClientOptions, ClientPort, ClientPortOptions};
 pub use credentials::Secret;
-pub use endpoint::{Endpoint, InProcess, Reply, Request};
-pub use keepalive::enable_keepalive;
-pub use listener::ClientListener;
-#[allow(deprecated, reason = "the former name")]
-pub use listener::ClientPort;
+pub use protocol::groups::GroupStatus;
+pub use protocol::keepalive::enable_keepalive;
+pub use protocol::message::{Reply, Request};
+pub use protocol::permission::Permission;
+pub use server::access::ClientAccess;
+pub use server::config::ClientListenerConfig;
+pub use server::listener::ClientListener;
+pub use server::restore_listener::{BackupUpload, RestoreListener};
 #[cfg(feature = "tls")]
-pub use listener_tls::ListenerTls;
-pub use options::{ClientOptions, ClientPortOptions};
-pub use remote::Remote;
-pub use restore_listener::{BackupUpload, RestoreListener};
+pub use server::tls::ListenerTls;

@@ -5,108 +5,72 @@ mod tests;
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, Queryable};
+use consensus_api::Error;
 use credentials::{Reader, Writer};
 use futures::future::join;
-use node::{BackupInfo, Node};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex};
-use tokio::sync::{Semaphore, mpsc};
+use node::BackupInfo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
 use tokio::time::timeout;
 
 use crate::admin::AdminClient;
-use crate::admin::call::AdminCall;
-use crate::connection::{read_frame, write_flushed};
-use crate::endpoint::Reply;
-use crate::remote::Remote;
-use crate::server::{Held, Outgoing};
-use crate::wire::{self, Answered, Call, OVERHEAD_BYTES, PIECE_BYTES_MAX};
+use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::message::Reply;
+use crate::protocol::stream::{read_frame, write_flushed};
+use crate::protocol::wire::{self, Answered, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
 
-/// Maximum number of queued chunks per backup.
-const PIECES_MAX: usize = 4;
 /// Request number on a backup connection, which carries only 1 request.
 const NUMBER: u64 = 1;
 /// Maximum size in bytes of a member's reply, which holds at most an error message.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
-pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(5);
 /// Time without any frame after which a member counts as hung.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const SILENT: &str = "has sent nothing for 30 s";
 const CLOSED: &str = "closed the connection";
 const RESTORE_UNKNOWN: &str =
     "the connection broke before the node said whether it has begun with the backup; look at its log";
 const RESTORE_SILENT: &str = "the node was sent the whole backup, and has been silent for 30 s: it hangs; look at its log, and start it again";
 
-/// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the backup is complete.
-pub(crate) async fn send_backup<S: Queryable, D>(
-    node: &Node<S, D>,
-    is_local: bool,
-    number: u64,
-    replies: &mpsc::Sender<Outgoing>,
-) -> Result<(), Error> {
-    let (to, from) = duplex(PIECE_BYTES_MAX);
-    let backup = async { if is_local { node.backup_local(to).await } else { node.backup(to).await } };
-    join(backup, send_pieces(from, number, replies)).await.0.map(drop)
-}
-
-/// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.
-async fn send_pieces(mut from: DuplexStream, number: u64, replies: &mpsc::Sender<Outgoing>) {
-    let (room, mut piece) = (Arc::new(Semaphore::new(PIECES_MAX)), vec![0; PIECE_BYTES_MAX]);
-    loop {
-        let len = match timeout(SIGN_EVERY, from.read(&mut piece)).await {
-            Ok(Ok(len @ 1..)) => len,
-            Ok(_) => break,
-            Err(_) => 0,
-        };
-        let Ok(place) = room.clone().acquire_owned().await else { break };
-        let frame = wire::encode_piece(number, &piece[..len]);
-        if replies.send((frame, Held::Piece(place))).await.is_err() {
-            break;
-        }
-    }
-}
-
 /// A dedicated connection for a backup or a restore.
-struct Exchange<'a> {
+struct BackupConnection<'a> {
     address: &'a str,
     reader: Reader,
     writer: Writer,
 }
 
 /// A frame that a member sends during a backup or a restore.
-enum Sent {
-    Piece(Bytes),
+enum BackupFrame {
+    Chunk(Bytes),
     Answer(Answered),
 }
 
-impl<'a> Exchange<'a> {
+impl<'a> BackupConnection<'a> {
     /// Connects and sends `call`.
     async fn begin(address: &'a str, remote: &Remote, call: AdminCall) -> Result<Self, Error> {
         let (reader, writer) = remote.dial().await?.into_split();
-        let mut exchange = Self { address, reader, writer };
-        let sent = exchange.send(&wire::encode_call(NUMBER, &Call::Admin(call))).await;
+        let mut connection = Self { address, reader, writer };
+        let sent = connection.send(&wire::encode_call(NUMBER, &Call::Admin(call))).await;
         sent.map_err(|error| Error::unreachable(address, &error.to_string()))?;
-        Ok(exchange)
+        Ok(connection)
     }
 
     async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
         write_flushed(&mut self.writer, frame).await
     }
 
-    async fn next(&mut self) -> Result<Sent, &'static str> {
+    async fn next(&mut self) -> Result<BackupFrame, &'static str> {
         next(&mut self.reader).await
     }
 }
 
 /// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `SILENT`.
-async fn next(reader: &mut Reader) -> Result<Sent, &'static str> {
+async fn next(reader: &mut Reader) -> Result<BackupFrame, &'static str> {
     loop {
-        match timeout(SILENCE_MAX, read(reader)).await {
-            Ok(Some(Sent::Piece(piece))) if piece.is_empty() => {}
+        match timeout(IDLE_TIMEOUT, read(reader)).await {
+            Ok(Some(BackupFrame::Chunk(chunk))) if chunk.is_empty() => {}
             Ok(sent) => return sent.ok_or(CLOSED),
             Err(_) => return Err(SILENT),
         }
@@ -114,11 +78,11 @@ async fn next(reader: &mut Reader) -> Result<Sent, &'static str> {
 }
 
 /// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
-async fn read(reader: &mut Reader) -> Option<Sent> {
-    let contents = read_frame(reader, ANSWER_BYTES_MAX.max(PIECE_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
-    match wire::decode_piece(&contents) {
-        Some(piece) => Some(Sent::Piece(piece)),
-        None => wire::decode_reply(contents).ok().map(|(_, answered, _)| Sent::Answer(answered)),
+async fn read(reader: &mut Reader) -> Option<BackupFrame> {
+    let contents = read_frame(reader, ANSWER_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
+    match wire::decode_chunk(&contents) {
+        Some(chunk) => Some(BackupFrame::Chunk(chunk)),
+        None => wire::decode_reply(contents).ok().map(|(_, answered, _)| BackupFrame::Answer(answered)),
     }
 }
 
@@ -148,22 +112,26 @@ impl AdminClient {
     ) -> Result<BackupInfo, Error> {
         let mut last = Error::Refused { reason: "the admin client knows no member; give it some".to_owned() };
         for (address, remote) in &self.members {
-            let mut exchange = match Exchange::begin(address, remote, AdminCall::Backup { is_local }).await {
-                Ok(exchange) => exchange,
-                Err(error) => {
-                    last = error;
-                    continue;
-                }
-            };
-            match exchange.next().await {
-                Ok(Sent::Piece(first)) => return exchange.receive(first, &mut to, described).await,
+            let mut connection =
+                match BackupConnection::begin(address, remote, AdminCall::Backup { is_local }).await {
+                    Ok(connection) => connection,
+                    Err(error) => {
+                        last = error;
+                        continue;
+                    }
+                };
+            match connection.next().await {
+                Ok(BackupFrame::Chunk(first)) => return connection.receive(first, &mut to, described).await,
                 // Another member may reach the leader.
-                Ok(Sent::Answer((_, Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. }))))) => {
+                Ok(BackupFrame::Answer((
+                    _,
+                    Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })),
+                ))) => {
                     last = error;
                 }
-                Ok(Sent::Answer((_, Err(error)))) => return Err(error),
+                Ok(BackupFrame::Answer((_, Err(error)))) => return Err(error),
                 Err(SILENT) => last = Error::unreachable(address, &format!("it {SILENT}")),
-                Ok(Sent::Answer((_, Ok(_)))) | Err(_) => {
+                Ok(BackupFrame::Answer((_, Ok(_)))) | Err(_) => {
                     last = Error::unreachable(
                         address,
                         "it closed the connection; an older version knows no backups over it",
@@ -181,10 +149,10 @@ impl AdminClient {
     /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node does not respond.
     pub async fn awaits_backup(&self) -> Result<bool, Error> {
         let (address, remote) = self.only_node()?;
-        let mut exchange = Exchange::begin(address, remote, AdminCall::AwaitsBackup).await?;
-        match exchange.next().await {
-            Ok(Sent::Answer((_, Ok(Reply::Query(answer))))) => Ok(*answer == [1]),
-            Ok(Sent::Answer((_, Err(error)))) => Err(error),
+        let mut connection = BackupConnection::begin(address, remote, AdminCall::AwaitsBackup).await?;
+        match connection.next().await {
+            Ok(BackupFrame::Answer((_, Ok(Reply::Query(answer))))) => Ok(*answer == [1]),
+            Ok(BackupFrame::Answer((_, Err(error)))) => Err(error),
             Ok(_) => Err(Error::unreachable(address, "its answer is invalid")),
             Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
         }
@@ -198,24 +166,24 @@ impl AdminClient {
     /// without a frame from the node.
     pub async fn restore(&self, mut backup: impl AsyncRead + Unpin + Send) -> Result<(), Error> {
         let (address, remote) = self.only_node()?;
-        let Exchange { mut reader, mut writer, .. } =
-            Exchange::begin(address, remote, AdminCall::Restore).await?;
+        let BackupConnection { mut reader, mut writer, .. } =
+            BackupConnection::begin(address, remote, AdminCall::Restore).await?;
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
-            Ok(Sent::Answer((_, begins))) => begins?,
-            Ok(Sent::Piece(_)) => return Err(Error::unreachable(address, "its answer is invalid")),
+            Ok(BackupFrame::Answer((_, begins))) => begins?,
+            Ok(BackupFrame::Chunk(_)) => return Err(Error::unreachable(address, "its answer is invalid")),
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
         let mut may_be_whole = false;
         let sending = async {
-            let mut piece = vec![0; PIECE_BYTES_MAX];
+            let mut chunk = vec![0; CHUNK_BYTES_MAX];
             loop {
-                let len = match backup.read(&mut piece).await {
+                let len = match backup.read(&mut chunk).await {
                     Ok(len) => len,
                     Err(error) => return refused(format!("the backup cannot be read: {error}")),
                 };
-                let frame = wire::encode_piece(NUMBER, &piece[..len]);
+                let frame = wire::encode_chunk(NUMBER, &chunk[..len]);
                 may_be_whole = len == 0;
                 // After a failed write, the node's reply may hold the reason.
                 let is_sent = write_flushed(&mut writer, &frame).await.is_ok();
@@ -234,7 +202,7 @@ impl AdminClient {
             }
         };
         match answer {
-            Ok(Sent::Answer((_, answer))) => answer.map(drop),
+            Ok(BackupFrame::Answer((_, answer))) => answer.map(drop),
             Err(SILENT) if may_be_whole => Err(Error::OutcomeUnknown { reason: RESTORE_SILENT }),
             _ if may_be_whole => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
             Err(SILENT) => refused(format!(
@@ -260,7 +228,7 @@ fn refused<T>(reason: String) -> Result<T, Error> {
     Err(Error::Refused { reason })
 }
 
-impl Exchange<'_> {
+impl BackupConnection<'_> {
     /// Writes the incoming chunks to `to`, and verifies the backup concurrently.
     async fn receive(
         mut self,
@@ -268,20 +236,20 @@ impl Exchange<'_> {
         to: &mut (impl AsyncWrite + Unpin + Send),
         described: impl FnOnce(&BackupInfo) + Send,
     ) -> Result<BackupInfo, Error> {
-        let (mut copy, copied) = duplex(PIECE_BYTES_MAX);
+        let (mut copy, copied) = duplex(CHUNK_BYTES_MAX);
         let writing = async move {
-            let (mut piece, mut bytes) = (first, 0);
+            let (mut chunk, mut bytes) = (first, 0);
             loop {
-                if let Err(error) = to.write_all(&piece).await {
+                if let Err(error) = to.write_all(&chunk).await {
                     return refused(format!("the backup cannot be written after {bytes} bytes: {error}"));
                 }
                 // This write fails only if the verifier has stopped at a fault, which is reported below.
-                let _ = copy.write_all(&piece).await;
-                bytes += piece.len() as u64;
-                piece = match self.next().await {
-                    Ok(Sent::Piece(piece)) => piece,
-                    Ok(Sent::Answer((_, Ok(_)))) => break,
-                    Ok(Sent::Answer((_, Err(error)))) => return Err(error),
+                let _ = copy.write_all(&chunk).await;
+                bytes += chunk.len() as u64;
+                chunk = match self.next().await {
+                    Ok(BackupFrame::Chunk(chunk)) => chunk,
+                    Ok(BackupFrame::Answer((_, Ok(_)))) => break,
+                    Ok(BackupFrame::Answer((_, Err(error)))) => return Err(error),
                     Err(problem) => {
                         let address = self.address;
                         return refused(format!(

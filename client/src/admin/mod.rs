@@ -1,9 +1,6 @@
 //! [`AdminClient`]: administers a cluster through the client listeners of its members.
 
-pub(crate) mod backup;
-pub(crate) mod call;
-pub(crate) mod groups;
-mod status;
+mod backup;
 
 use std::time::Duration;
 
@@ -14,12 +11,13 @@ use futures::future::join_all;
 use node::Status;
 use tokio::time::timeout;
 
-use crate::admin::call::AdminCall;
-use crate::admin::groups::GroupStatus;
-use crate::client_credentials::ClientCredentials;
-use crate::endpoint::Reply;
-use crate::remote::Remote;
-use crate::wire::{Call, NO_GROUP, WireError};
+use crate::client::credentials::ClientCredentials;
+use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::groups::{self, GroupStatus};
+use crate::protocol::message::Reply;
+use crate::protocol::status;
+use crate::protocol::wire::{Call, NO_GROUP, WireError};
 
 /// Administers a cluster, whatever service it runs, through the [`ClientListener`](crate::ClientListener)s of its members.
 ///
@@ -42,11 +40,11 @@ pub struct AdminClient {
     members: Vec<(String, Remote)>,
 }
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a call that a member serves from its local state.
-const STATUS_MAX: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of other read-only calls. A change has no client-side timeout, because the members enforce their own.
-const READ_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_ANSWER: &str = "the member that was asked has not answered; look at the members";
 const INVALID_ANSWER: &str = "the member's answer is invalid; look at the members";
 
@@ -68,10 +66,11 @@ impl AdminClient {
         addresses: impl IntoIterator<Item = impl Into<String>>,
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
-        let credentials = credentials.into().of_operator();
+        let credentials = credentials.into().for_admin();
         let cluster = cluster.into();
         let member = |address: String| {
-            let remote = Remote::within(CONNECT_MAX, cluster.clone(), address.clone(), credentials.clone());
+            let remote =
+                Remote::within(CONNECT_TIMEOUT, cluster.clone(), address.clone(), credentials.clone());
             (address, remote)
         };
         Self { members: addresses.into_iter().map(Into::into).map(member).collect() }
@@ -93,7 +92,7 @@ impl AdminClient {
     /// Returns the address and the status of each member, in the order of the configured addresses.
     pub async fn statuses(&self) -> Vec<(&str, Result<Status, Error>)> {
         let statuses = self.members.iter().map(async |(address, remote)| {
-            (address.as_str(), ask_briefly((address, remote), &AdminCall::Status, status::decode).await)
+            (address.as_str(), call_local(address, remote, &AdminCall::Status, status::decode).await)
         });
         join_all(statuses).await
     }
@@ -103,7 +102,7 @@ impl AdminClient {
         let ids = self.members.iter().map(async |(address, remote)| {
             (
                 address.as_str(),
-                ask_briefly((address, remote), &AdminCall::Status, status::decode_cluster_id).await,
+                call_local(address, remote, &AdminCall::Status, status::decode_cluster_id).await,
             )
         });
         join_all(ids).await
@@ -114,7 +113,7 @@ impl AdminClient {
     pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
         let lists = self.members.iter().map(async |(address, remote)| {
             let host = remote.in_group(NO_GROUP);
-            (address.as_str(), ask_briefly((address, &host), &AdminCall::Groups, groups::decode).await)
+            (address.as_str(), call_local(address, &host, &AdminCall::Groups, groups::decode).await)
         });
         join_all(lists).await
     }
@@ -205,9 +204,9 @@ impl AdminClient {
         }
         let mut last = Error::Refused { reason: "the admin client knows no member; give it some".to_owned() };
         for (_, remote) in &self.members {
-            let answer = if call.only_reads() {
+            let answer = if call.is_read_only() {
                 let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_ANSWER });
-                timeout(READ_MAX, ask(remote, &call)).await.unwrap_or_else(unknown)
+                timeout(READ_TIMEOUT, ask(remote, &call)).await.unwrap_or_else(unknown)
             } else {
                 ask(remote, &call).await
             };
@@ -217,7 +216,7 @@ impl AdminClient {
                     if error.is_unreachable() && matches!(last, Error::NoLeader { removed: None, .. }) => {}
                 // Another member may reach the leader. With these errors no leader can have received the change.
                 Err(error @ (Error::NoLeader { .. } | Error::Stopped { .. })) => last = error,
-                Err(error) if call.only_reads() && error.may_have_happened() => last = error,
+                Err(error) if call.is_read_only() && error.may_have_happened() => last = error,
                 answer => return answer,
             }
         }
@@ -233,13 +232,14 @@ async fn ask(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
 }
 
 /// Sends a call that the member serves from its local state, and decodes the result.
-async fn ask_briefly<T>(
-    (address, remote): (&str, &Remote),
+async fn call_local<T>(
+    address: &str,
+    remote: &Remote,
     call: &AdminCall,
     decode: fn(Bytes) -> Result<T, WireError>,
 ) -> Result<T, Error> {
     let hung = |_| Err(Error::unreachable(address, "it does not answer"));
-    decode(timeout(STATUS_MAX, ask(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
+    decode(timeout(STATUS_TIMEOUT, ask(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
 }
 
 fn invalid(error: WireError) -> Error {

@@ -5,8 +5,10 @@ use std::time::Duration;
 use consensus_api::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::config::ClientConfig;
-use crate::options::PAUSE_MAX;
+use crate::client::config::ClientConfig;
+
+/// Upper bound of the backoff.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Retry state of a request: its deadline, its backoff, and the next member to try.
 pub(crate) struct Attempts {
@@ -16,12 +18,12 @@ pub(crate) struct Attempts {
     pub(crate) at: usize,
     members: usize,
     /// Number of consecutive attempts whose member was unreachable, stopped or removed from the cluster.
-    gone: usize,
+    unavailable: usize,
     /// Whether any attempt reached a running member of the cluster.
     is_any_reached: bool,
     /// The last error of an unreachable, stopped or removed member. A removal takes precedence, because it is more informative.
-    obstacle: Option<Error>,
-    pause: Duration,
+    last_unavailable: Option<Error>,
+    backoff: Duration,
     /// Whether any attempt may have been applied.
     pub(crate) uncertain: bool,
 }
@@ -32,12 +34,22 @@ const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 impl Attempts {
     /// Starts a request at position `at` in a list of `members` members.
-    pub(crate) fn new(options: &ClientConfig, at: usize, members: usize) -> Self {
+    pub(crate) fn new(config: &ClientConfig, at: usize, members: usize) -> Self {
         let begun = Instant::now();
-        let deadline = begun + options.deadline.min(DEADLINE_MAX);
-        let (gone, is_any_reached, obstacle) = (0, false, None);
-        let (pause, uncertain) = (options.pause, false);
-        Self { begun, deadline, at, members, gone, is_any_reached, obstacle, pause, uncertain }
+        let deadline = begun + config.deadline.min(DEADLINE_MAX);
+        let (unavailable, is_any_reached, last_unavailable) = (0, false, None);
+        let (backoff, uncertain) = (config.pause, false);
+        Self {
+            begun,
+            deadline,
+            at,
+            members,
+            unavailable,
+            is_any_reached,
+            last_unavailable,
+            backoff,
+            uncertain,
+        }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -54,48 +66,48 @@ impl Attempts {
     pub(crate) async fn failed(&mut self, error: Error) -> Result<(), Error> {
         self.uncertain |= error.may_have_happened();
         let is_removed = matches!(error, Error::NoLeader { removed: Some(_), .. });
-        let is_gone = is_removed || matches!(error, Error::Stopped { .. });
-        if !is_gone {
+        let is_unavailable = is_removed || matches!(error, Error::Stopped { .. });
+        if !is_unavailable {
             self.is_any_reached = true;
         } else if is_removed || !self.is_removal_known() {
-            self.obstacle = Some(error.clone());
+            self.last_unavailable = Some(error.clone());
         }
         match error {
             Error::SessionExpired { .. } => return Err(error),
             Error::Refused { .. } | Error::TooLarge { .. } if !self.uncertain => return Err(error),
-            _ if self.left().is_zero() => return Err(self.late()),
+            _ if self.left().is_zero() => return Err(self.timeout_error()),
             _ => {}
         }
         self.at += 1;
-        self.gone = if is_gone { self.gone + 1 } else { 0 };
+        self.unavailable = if is_unavailable { self.unavailable + 1 } else { 0 };
         // Back off only once all members were unavailable: until then the next member may respond at once.
-        if is_gone && self.gone < self.members {
+        if is_unavailable && self.unavailable < self.members {
             return Ok(());
         }
-        self.gone = 0;
-        sleep(self.pause.min(self.left())).await;
-        self.pause = self.pause.saturating_mul(2).min(PAUSE_MAX);
+        self.unavailable = 0;
+        sleep(self.backoff.min(self.left())).await;
+        self.backoff = self.backoff.saturating_mul(2).min(BACKOFF_MAX);
         Ok(())
     }
 
     const fn is_removal_known(&self) -> bool {
-        matches!(self.obstacle, Some(Error::NoLeader { .. }))
+        matches!(self.last_unavailable, Some(Error::NoLeader { .. }))
     }
 
     /// Returns the error for a request whose deadline has passed.
-    pub(crate) fn late(&self) -> Error {
-        match &self.obstacle {
+    pub(crate) fn timeout_error(&self) -> Error {
+        match &self.last_unavailable {
             _ if self.uncertain => Error::OutcomeUnknown { reason: NO_ANSWER },
             Some(Error::NoLeader { removed, .. }) if !self.is_any_reached => {
                 Error::NoLeader { waited: self.begun.elapsed(), removed: *removed }
             }
-            Some(obstacle) if !self.is_any_reached => obstacle.clone(),
-            _ => self.unled(),
+            Some(last_unavailable) if !self.is_any_reached => last_unavailable.clone(),
+            _ => self.no_leader(),
         }
     }
 
     /// Returns the error for an attempt without a reply, for requests that are safe to retry.
-    pub(crate) fn unled(&self) -> Error {
+    pub(crate) fn no_leader(&self) -> Error {
         Error::NoLeader { waited: self.begun.elapsed(), removed: None }
     }
 }
@@ -106,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    fn gone() -> Error {
+    fn unavailable() -> Error {
         Error::unreachable("node-1:6400", "no such host")
     }
 
@@ -116,18 +128,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unavailable_members_back_off_only_after_full_round() {
-        for pause in [ClientConfig::default().pause, PAUSE_MAX, Duration::MAX] {
-            let options = ClientConfig { pause, deadline: Duration::MAX, ..ClientConfig::default() };
-            let mut attempts = Attempts::new(&options, 0, 3);
+        for pause in [ClientConfig::default().pause, BACKOFF_MAX, Duration::MAX] {
+            let config = ClientConfig { pause, deadline: Duration::MAX, ..ClientConfig::default() };
+            let mut attempts = Attempts::new(&config, 0, 3);
             let mut waited = Vec::new();
-            for error in [gone(), removed(), gone(), gone(), gone(), removed()] {
+            for error in [unavailable(), removed(), unavailable(), unavailable(), unavailable(), removed()] {
                 let begun = Instant::now();
                 attempts.failed(error).await.unwrap();
                 waited.push(begun.elapsed());
             }
-            let (none, second) = (Duration::ZERO, pause.saturating_mul(2).min(PAUSE_MAX));
+            let (none, second) = (Duration::ZERO, pause.saturating_mul(2).min(BACKOFF_MAX));
             let first = waited[2];
-            assert!(first > none && (first == pause || pause > PAUSE_MAX), "{first:?}");
+            assert!(first > none && (first == pause || pause > BACKOFF_MAX), "{first:?}");
             assert_eq!(waited, [none, none, first, none, none, second]);
         }
     }
@@ -145,13 +157,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn deadline_exceeded_returns_most_informative_error() {
-        assert_eq!(end(&[gone()]).await, gone());
-        let told = end(&[gone(), removed(), gone()]).await;
-        assert!(matches!(told, Error::NoLeader { removed: Some(Index(7)), .. }), "{told:?}");
-        let unled = Error::NoLeader { waited: Duration::ZERO, removed: None };
-        let told = end(&[gone(), unled, removed()]).await;
-        assert!(matches!(told, Error::NoLeader { removed: None, .. }), "a member was reached: {told:?}");
-        let told = end(&[gone(), Error::OutcomeUnknown { reason: "" }]).await;
-        assert!(told.may_have_happened(), "{told:?}");
+        assert_eq!(end(&[unavailable()]).await, unavailable());
+        let outcome = end(&[unavailable(), removed(), unavailable()]).await;
+        assert!(matches!(outcome, Error::NoLeader { removed: Some(Index(7)), .. }), "{outcome:?}");
+        let no_leader = Error::NoLeader { waited: Duration::ZERO, removed: None };
+        let outcome = end(&[unavailable(), no_leader, removed()]).await;
+        assert!(
+            matches!(outcome, Error::NoLeader { removed: None, .. }),
+            "a member was reached: {outcome:?}"
+        );
+        let outcome = end(&[unavailable(), Error::OutcomeUnknown { reason: "" }]).await;
+        assert!(outcome.may_have_happened(), "{outcome:?}");
     }
 }

@@ -5,7 +5,7 @@ use credentials::{Secret, Socket};
 use tokio::net::TcpStream;
 
 #[cfg(feature = "tls")]
-use crate::client_tls::ClientTls;
+use crate::client::tls::ClientTls;
 
 /// The credentials with which a client authenticates itself and the members: a secret, TLS, or both. The default has neither.
 ///
@@ -21,7 +21,7 @@ use crate::client_tls::ClientTls;
 pub struct ClientCredentials {
     pub(crate) secret: Option<Secret>,
     /// See [`for_admin`](Self::for_admin).
-    pub(crate) is_operator: bool,
+    pub(crate) is_admin: bool,
     #[cfg(feature = "tls")]
     tls: Option<ClientTls>,
 }
@@ -41,8 +41,8 @@ impl ClientCredentials {
     }
 
     /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not support that handshake.
-    pub(crate) fn of_operator(self) -> Self {
-        Self { is_operator: true, ..self }
+    pub(crate) fn for_admin(self) -> Self {
+        Self { is_admin: true, ..self }
     }
 
     /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a message for the user.

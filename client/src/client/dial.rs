@@ -10,13 +10,13 @@ use futures::stream::FuturesUnordered;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::client_credentials::ClientCredentials;
-use crate::greeting::introduce;
-use crate::keepalive::enable_keepalive;
+use crate::client::credentials::ClientCredentials;
+use crate::client::handshake::client_handshake;
+use crate::protocol::keepalive::enable_keepalive;
 
 const NO_ANSWER: &str = "it does not answer";
 /// Delay before the next address is tried in parallel: the connection attempt delay of RFC 8305.
-const HEAD_START: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The member to connect to, and the client's credentials.
 struct Target<'a> {
@@ -29,7 +29,8 @@ struct Target<'a> {
 /// Connects to the member at `address` (`host:port`) within `max`. The error is a message for the user.
 pub(crate) async fn dial(
     address: &str,
-    (cluster, group): (&str, GroupId),
+    cluster: &str,
+    group: GroupId,
     credentials: &ClientCredentials,
     max: Duration,
 ) -> Result<Socket, String> {
@@ -38,20 +39,21 @@ pub(crate) async fn dial(
     let found = timeout(max, lookup_host(address.to_string())).await;
     let found = found.map_err(|_| "its name is not resolved")?.map_err(|error| error.to_string())?;
     let found: Vec<_> = found.collect();
-    Target { address, cluster, group, credentials }.first_that_greets(&found, deadline).await
+    Target { address, cluster, group, credentials }.connect_first(&found, deadline).await
 }
 
 impl Target<'_> {
     /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap (Happy Eyeballs, RFC 8305), so a dead
     /// address neither hides later addresses nor adds much latency.
-    async fn first_that_greets(&self, addresses: &[SocketAddr], deadline: Instant) -> Result<Socket, String> {
-        let (mut others, mut greetings) = (addresses.iter(), FuturesUnordered::new());
+    async fn connect_first(&self, addresses: &[SocketAddr], deadline: Instant) -> Result<Socket, String> {
+        let (mut others, mut handshakes) = (addresses.iter(), FuturesUnordered::new());
         let mut problem =
             (if addresses.is_empty() { "its name has no address" } else { NO_ANSWER }).to_owned();
         loop {
-            greetings.extend(others.next().map(|address| self.greet(*address)));
-            let until = if others.len() == 0 { deadline } else { deadline.min(Instant::now() + HEAD_START) };
-            match timeout_at(until, greetings.next()).await {
+            handshakes.extend(others.next().map(|address| self.run_handshake(*address)));
+            let until =
+                if others.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
+            match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
                 Ok(Some(Err(why))) => problem = why,
                 Err(_) if Instant::now() < deadline => {}
@@ -60,12 +62,12 @@ impl Target<'_> {
         }
     }
 
-    async fn greet(&self, address: SocketAddr) -> Result<Socket, String> {
+    async fn run_handshake(&self, address: SocketAddr) -> Result<Socket, String> {
         let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         let _ = stream.set_nodelay(true);
         enable_keepalive(&stream);
         let mut socket = self.credentials.secure(stream, &self.address).await?;
-        introduce(&mut socket, (self.cluster, self.group), self.credentials).await?;
+        client_handshake(&mut socket, self.cluster, self.group, self.credentials).await?;
         Ok(socket)
     }
 }
@@ -77,7 +79,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
-    use crate::wire::WELCOME;
+    use crate::protocol::wire::WELCOME;
 
     #[tokio::test]
     async fn dead_address_does_not_hide_live_address() {
@@ -86,7 +88,7 @@ mod tests {
         let addresses = [&dead, &living].map(|listener| listener.local_addr().unwrap());
         living.set_nonblocking(true).unwrap();
         let living = tokio::net::TcpListener::from_std(living).unwrap();
-        let greeting = tokio::spawn(async move {
+        let handshake = tokio::spawn(async move {
             let (mut stream, _) = living.accept().await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
             stream.write_u8(WELCOME).await.unwrap();
@@ -101,9 +103,9 @@ mod tests {
             group: GroupId::ZERO,
             credentials: &credentials,
         };
-        let greeted = target.first_that_greets(&addresses, deadline);
-        let greeted = timeout(Duration::from_secs(10), greeted).await.expect("soon").unwrap();
-        assert!(matches!(greeted, Socket::Plain(stream) if stream.peer_addr().unwrap() == addresses[1]));
-        greeting.await.unwrap();
+        let socket = target.connect_first(&addresses, deadline);
+        let socket = timeout(Duration::from_secs(10), socket).await.expect("soon").unwrap();
+        assert!(matches!(socket, Socket::Plain(stream) if stream.peer_addr().unwrap() == addresses[1]));
+        handshake.await.unwrap();
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use consensus_api::NodeId;
 
-use crate::endpoint::Endpoint;
+use crate::client::endpoint::Endpoint;
 
 pub(crate) type Member = (NodeId, Arc<dyn Endpoint>);
 
@@ -31,18 +31,18 @@ impl Members {
     }
 
     /// Returns the member at `position` modulo the number of members, or `None` if the list is empty.
-    pub(crate) fn at(&self, turn: usize) -> Option<Member> {
-        self.with(|known| known.get(turn % known.len().max(1)).cloned())
+    pub(crate) fn at(&self, position: usize) -> Option<Member> {
+        self.with(|known| known.get(position % known.len().max(1)).cloned())
     }
 
     /// Records that `member` accepted a command. The next command goes first to the leader that `member` reported, or else to `member`.
-    pub(crate) fn took_command(&self, (member, endpoint): &Member) {
-        let place = self.with(|known| {
-            let place_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
-            endpoint.leader().and_then(place_of).or_else(|| place_of(*member))
+    pub(crate) fn record_accepted(&self, (member, endpoint): &Member) {
+        let position = self.with(|known| {
+            let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
+            endpoint.leader().and_then(position_of).or_else(|| position_of(*member))
         });
-        if let Some(place) = place {
-            self.preferred.store(place, Ordering::Relaxed);
+        if let Some(position) = position {
+            self.preferred.store(position, Ordering::Relaxed);
         }
     }
 

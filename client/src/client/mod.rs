@@ -1,7 +1,19 @@
 //! [`Client`]: exactly-once commands and reads, with retries on any member.
 
+mod attempts;
+pub(crate) mod config;
+mod connection;
+pub(crate) mod credentials;
+mod dial;
+pub(crate) mod endpoint;
+pub(crate) mod handshake;
+mod members;
+pub(crate) mod remote;
+mod session;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,18 +22,18 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
-use node::{Node, ReadLevel, SessionAnswer};
+use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use crate::attempts::{Attempts, NO_ANSWER};
-use crate::client_credentials::ClientCredentials;
-use crate::config::ClientConfig;
-use crate::endpoint::{Endpoint, InProcess, Reply, Request, encode};
-use crate::members::Members;
-use crate::options::ClientOptions;
-use crate::remote::Remote;
-use crate::session::{SequenceGuard, Session};
+use crate::client::attempts::{Attempts, NO_ANSWER};
+use crate::client::config::ClientConfig;
+use crate::client::credentials::ClientCredentials;
+use crate::client::endpoint::Endpoint;
+use crate::client::members::Members;
+use crate::client::remote::Remote;
+use crate::client::session::{SequenceGuard, Session};
+use crate::protocol::message::{Reply, Request, encode};
 
 /// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be used concurrently.
 ///
@@ -49,11 +61,11 @@ pub struct Client<S> {
 /// State shared by the clones of a [`Client`].
 struct Shared {
     members: Members,
-    options: ClientConfig,
+    config: ClientConfig,
     /// The validation error of `config`, if any. Every request fails with this error.
-    misfit: Option<String>,
+    config_error: Option<String>,
     /// Number of reads so far, which selects the member for the next read.
-    turn: AtomicUsize,
+    reads: AtomicUsize,
     /// The highest index at which a command of this client was applied.
     written: AtomicU64,
     session: Mutex<Option<Arc<Session>>>,
@@ -65,39 +77,17 @@ const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response do
 const SESSION_GONE: &str = "the session ended while the command was under way";
 
 impl<S: Queryable> Client<S> {
-    pub fn in_process<D: 'static>(
-        nodes: impl IntoIterator<Item = Node<S, D>>,
-        options: ClientOptions,
-    ) -> Self {
-        Self::new(InProcess::members(nodes), options)
-    }
-
-    pub fn remote<A: Into<String>>(
-        cluster: impl Into<String>,
-        members: impl IntoIterator<Item = (impl Into<NodeId>, A)>,
-        options: ClientOptions,
-    ) -> Self {
-        Self::new(Remote::members(cluster, members), options)
-    }
-
     /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or TLS see [`Remote::members_of_group`].
     pub fn of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
-        options: ClientConfig,
+        config: ClientConfig,
     ) -> Self {
         Self::with_config(
             Remote::members_of_group(cluster, group, members, ClientCredentials::default()),
-            options,
+            config,
         )
-    }
-
-    pub fn new(
-        members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
-        options: ClientOptions,
-    ) -> Self {
-        Self::with_config(members, options.into())
     }
 
     /// Creates a client with an [`Endpoint`] for each member: from [`Remote::members`] for TCP, from
@@ -106,13 +96,13 @@ impl<S: Queryable> Client<S> {
     /// If an option is out of range, every request fails with an error that names the option.
     pub fn with_config(
         members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
-        options: ClientConfig,
+        config: ClientConfig,
     ) -> Self {
         let shared = Shared {
             members: Members::new(members),
-            misfit: options.check().err().map(|error| error.to_string()),
-            options,
-            turn: AtomicUsize::new(0),
+            config_error: config.check().err().map(|error| error.to_string()),
+            config,
+            reads: AtomicUsize::new(0),
             written: AtomicU64::new(0),
             session: Mutex::new(None),
         };
@@ -192,22 +182,23 @@ impl<S: Queryable> Client<S> {
 
 impl Shared {
     fn attempts(&self) -> Attempts {
-        Attempts::new(&self.options, self.members.preferred(), self.members.count())
+        Attempts::new(&self.config, self.members.preferred(), self.members.count())
     }
 
     async fn execute(&self, command: Bytes) -> Result<(Index, Bytes), Error> {
         let mut attempts = self.attempts();
         loop {
             let session = self.session(&mut attempts).await?;
-            let number = timeout(attempts.left(), session.number()).await.map_err(|_| attempts.late())?;
-            match self.carry_out(&session, &number, &command, &mut attempts).await {
+            let number =
+                timeout(attempts.left(), session.number()).await.map_err(|_| attempts.timeout_error())?;
+            match self.send_command(&session, &number, &command, &mut attempts).await {
                 // The command was not applied, so it can be sent in a new session.
                 Err(Error::SessionExpired { .. }) if !attempts.uncertain => {
-                    self.forget(&session, &attempts).await?;
+                    self.discard_session(&session, &attempts).await?;
                 }
                 Err(Error::SessionExpired { .. }) => {
                     // If the deadline passes first, the next command finds the expired session and discards it.
-                    let _ = self.forget(&session, &attempts).await;
+                    let _ = self.discard_session(&session, &attempts).await;
                     return Err(Error::OutcomeUnknown { reason: SESSION_GONE });
                 }
                 Ok((index, SessionAnswer::Answered(answer))) => return Ok((index, answer)),
@@ -218,7 +209,7 @@ impl Shared {
     }
 
     /// Retries a command under the same sequence number until a member replies or the request fails.
-    async fn carry_out(
+    async fn send_command(
         &self,
         session: &Session,
         number: &SequenceGuard<'_>,
@@ -247,7 +238,7 @@ impl Shared {
             return Ok(session.clone());
         }
         // A session may expire before its first command arrives. Each new session must outlast all earlier attempts, or that could repeat forever.
-        let idle_max = self.options.session_idle_max.max(attempts.elapsed());
+        let idle_max = self.config.session_idle_max.max(attempts.elapsed());
         let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
             // Retrying is harmless, because an unused session expires.
@@ -261,7 +252,7 @@ impl Shared {
     }
 
     /// Discards `session` if it is still current, so that the next command opens a new session.
-    async fn forget(&self, session: &Arc<Session>, attempts: &Attempts) -> Result<(), Error> {
+    async fn discard_session(&self, session: &Arc<Session>, attempts: &Attempts) -> Result<(), Error> {
         let mut current = self.current_session(attempts).await?;
         if current.as_ref().is_some_and(|current| Arc::ptr_eq(current, session)) {
             *current = None;
@@ -274,7 +265,7 @@ impl Shared {
         &self,
         attempts: &Attempts,
     ) -> Result<MutexGuard<'_, Option<Arc<Session>>>, Error> {
-        timeout(attempts.left(), self.session.lock()).await.map_err(|_| attempts.late())
+        timeout(attempts.left(), self.session.lock()).await.map_err(|_| attempts.timeout_error())
     }
 
     /// Opens or closes a session. Both are safe to retry, so their outcome is never uncertain.
@@ -288,7 +279,7 @@ impl Shared {
             match asked {
                 Ok(Reply::Session(index, answer)) => return Ok((index, answer)),
                 Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.failed(attempts.unled()).await?;
+                    attempts.failed(attempts.no_leader()).await?;
                 }
                 Err(error) => attempts.failed(error).await?,
             }
@@ -297,13 +288,13 @@ impl Shared {
 
     async fn query(&self, level: ReadLevel, query: Bytes) -> Result<Bytes, Error> {
         let mut attempts = self.attempts();
-        attempts.at = self.turn.fetch_add(1, Ordering::Relaxed);
+        attempts.at = self.reads.fetch_add(1, Ordering::Relaxed);
         loop {
             let asked = self.attempt(Request::Query { level, query: query.clone() }, &mut attempts).await;
             match asked {
                 Ok(Reply::Query(answer)) => return Ok(answer),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.failed(attempts.unled()).await?;
+                    attempts.failed(attempts.no_leader()).await?;
                 }
                 Err(error) => attempts.failed(error).await?,
             }
@@ -312,21 +303,21 @@ impl Shared {
 
     /// Sends `request` to the current member of `attempts`, once.
     async fn attempt(&self, request: Request, attempts: &mut Attempts) -> Result<Reply, Error> {
-        if let Some(reason) = self.misfit.clone() {
+        if let Some(reason) = self.config_error.clone() {
             return Err(Error::Refused { reason });
         }
         let left = attempts.left();
         if left.is_zero() {
-            return Err(attempts.late());
+            return Err(attempts.timeout_error());
         }
         let writes = matches!(request, Request::Session { .. });
         let Some(member) = self.members.at(attempts.at) else {
             return Err(Error::Refused { reason: "the client knows no member; give it some".to_owned() });
         };
-        let asked = timeout(left.min(self.options.attempt_max), member.1.ask(request)).await;
+        let asked = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
         let reply = asked.unwrap_or(Err(Error::OutcomeUnknown { reason: NO_ANSWER }));
         if reply.is_ok() && writes {
-            self.members.took_command(&member);
+            self.members.record_accepted(&member);
         }
         reply
     }

@@ -8,12 +8,14 @@ use consensus_api::{Address, AddressError, Error, GroupId, NodeId};
 use credentials::{Secret, Socket};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use crate::client_credentials::ClientCredentials;
-use crate::connection::{Connection, lock};
-use crate::dial::dial;
-use crate::endpoint::{Endpoint, Reply, Request};
-use crate::keepalive::allow_pauses;
-use crate::wire::Call;
+use crate::client::connection::Connection;
+use crate::client::credentials::ClientCredentials;
+use crate::client::dial::dial;
+use crate::client::endpoint::Endpoint;
+use crate::lock::lock;
+use crate::protocol::keepalive::disable_user_timeout;
+use crate::protocol::message::{Reply, Request};
+use crate::protocol::wire::Call;
 
 /// The [`Endpoint`] of a member's client listener over TCP. Connects on the first request, and reconnects after the connection has ended.
 ///
@@ -25,9 +27,9 @@ pub struct Remote {
     /// The leader that the member reported last.
     leader: Mutex<Option<NodeId>>,
     /// Why there is no leader, as the member reported last.
-    unled: Mutex<Option<String>>,
+    no_leader: Mutex<Option<String>>,
     /// Set if no member of the list has a valid address, so that requests are refused at once instead of retried.
-    hopeless: Option<AddressError>,
+    address_error: Option<AddressError>,
 }
 
 /// The state shared by requests and the task that connects.
@@ -37,23 +39,23 @@ struct RemoteInner {
     group: GroupId,
     address: String,
     credentials: ClientCredentials,
-    connect_max: Duration,
+    connect_timeout: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
     /// When the member was last found unresponsive. Cleared when the member responds.
     unresponsive_since: Mutex<Option<Instant>>,
 }
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member is unresponsive if connecting failed after at least this long. A member that refuses at once delays no request.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(100);
 /// Backoff before an unresponsive member is dialled again.
-const UNRESPONSIVE_PAUSE: Duration = Duration::from_secs(1);
+const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Remote {
     /// Creates the endpoint of the member of `cluster` whose client listener is at `address` (`host:port`).
     pub fn new(cluster: impl Into<String>, address: impl Into<String>) -> Self {
-        Self::within(CONNECT_MAX, cluster.into(), address.into(), ClientCredentials::default())
+        Self::within(CONNECT_TIMEOUT, cluster.into(), address.into(), ClientCredentials::default())
     }
 
     /// Creates an endpoint like [`new`](Self::new), for a member that [requires a secret](crate::ClientAccess). Authentication is mutual.
@@ -67,35 +69,48 @@ impl Remote {
         address: impl Into<String>,
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
-        Self::within(CONNECT_MAX, cluster.into(), address.into(), credentials.into())
+        Self::within(CONNECT_TIMEOUT, cluster.into(), address.into(), credentials.into())
     }
 
     pub(crate) fn within(
-        connect_max: Duration,
+        connect_timeout: Duration,
         cluster: String,
         address: String,
         credentials: ClientCredentials,
     ) -> Self {
-        Self::of((cluster, GroupId::ZERO), address, credentials, connect_max)
+        Self::of(cluster, GroupId::ZERO, address, credentials, connect_timeout)
     }
 
     fn of(
-        (cluster, group): (String, GroupId),
+        cluster: String,
+        group: GroupId,
         address: String,
         credentials: ClientCredentials,
-        connect_max: Duration,
+        connect_timeout: Duration,
     ) -> Self {
         let (connection, unresponsive_since) = (Arc::default(), Mutex::default());
-        let inner =
-            RemoteInner { cluster, group, address, credentials, connect_max, connection, unresponsive_since };
-        Self { inner: Arc::new(inner), leader: Mutex::new(None), unled: Mutex::new(None), hopeless: None }
+        let inner = RemoteInner {
+            cluster,
+            group,
+            address,
+            credentials,
+            connect_timeout,
+            connection,
+            unresponsive_since,
+        };
+        Self {
+            inner: Arc::new(inner),
+            leader: Mutex::new(None),
+            no_leader: Mutex::new(None),
+            address_error: None,
+        }
     }
 
     /// Returns the endpoint of another group at the same address, with its own connection. The default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
-        let RemoteInner { cluster, address, credentials, connect_max, .. } = &*self.inner;
-        Self::of((cluster.clone(), group.into()), address.clone(), credentials.clone(), *connect_max)
+        let RemoteInner { cluster, address, credentials, connect_timeout, .. } = &*self.inner;
+        Self::of(cluster.clone(), group.into(), address.clone(), credentials.clone(), *connect_timeout)
     }
 
     /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).
@@ -131,14 +146,14 @@ impl Remote {
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
         credentials: impl Into<ClientCredentials>,
     ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)> {
-        let (named, credentials) = ((cluster.into(), group.into()), credentials.into());
+        let (cluster, group, credentials) = (cluster.into(), group.into(), credentials.into());
         let members: Vec<(NodeId, String)> =
             members.into_iter().map(|(member, address)| (member.into(), address.into())).collect();
-        let are_hopeless = members.iter().all(|(_, address)| Address::to_dial(address).is_err());
+        let are_all_invalid = members.iter().all(|(_, address)| Address::to_dial(address).is_err());
         members.into_iter().map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
-            let hopeless = Address::to_dial(&address).err().filter(|_| are_hopeless);
-            let remote = Self::of(named.clone(), address, credentials.clone(), CONNECT_MAX);
-            (member, Arc::new(Self { hopeless, ..remote }))
+            let address_error = Address::to_dial(&address).err().filter(|_| are_all_invalid);
+            let remote = Self::of(cluster.clone(), group, address, credentials.clone(), CONNECT_TIMEOUT);
+            (member, Arc::new(Self { address_error, ..remote }))
         })
     }
 
@@ -156,7 +171,7 @@ impl Remote {
         }
         // The previous holder of the lock may have found the member unresponsive.
         let unresponsive_since = inner.unresponsive_since();
-        if unresponsive_since.is_some_and(|since| since.elapsed() < UNRESPONSIVE_PAUSE) {
+        if unresponsive_since.is_some_and(|since| since.elapsed() < UNRESPONSIVE_BACKOFF) {
             return Err(unresponsive());
         }
         // A separate task, so that its result is used even if the caller gives up.
@@ -169,33 +184,33 @@ impl Remote {
 
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket, Error> {
-        let RemoteInner { address, cluster, group, credentials, connect_max, .. } = &*self.inner;
-        let dialled = dial(address, (cluster, *group), credentials, *connect_max).await;
+        let RemoteInner { address, cluster, group, credentials, connect_timeout, .. } = &*self.inner;
+        let dialled = dial(address, cluster, *group, credentials, *connect_timeout).await;
         let socket = dialled.map_err(|problem| self.inner.unreachable(&problem))?;
-        allow_pauses(socket.tcp());
+        disable_user_timeout(socket.tcp());
         Ok(socket)
     }
 
     /// Sends a request or an admin call and waits for the reply.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, Error> {
-        if let Some(problem) = &self.hopeless {
+        if let Some(problem) = &self.address_error {
             return Err(Error::Refused { reason: problem.to_string() });
         }
         // The last report of an unreachable member is out of date.
         let lost = |error| {
-            *lock(&self.unled) = None;
+            *lock(&self.no_leader) = None;
             error
         };
         let connection = self.connection().await.map_err(lost)?;
         let ((leader, reply), reason) = connection.ask(call).await.map_err(lost)?;
         *lock(&self.leader) = leader;
-        self.note_leaderless(reason);
+        self.record_no_leader_reason(reason);
         reply
     }
 
     /// Records the member's explanation of a missing leader. Logs a reason once, however many requests fail with that reason.
-    fn note_leaderless(&self, reason: Option<String>) {
-        let mut known = lock(&self.unled);
+    fn record_no_leader_reason(&self, reason: Option<String>) {
+        let mut known = lock(&self.no_leader);
         if *known != reason {
             if let Some(reason) = &reason {
                 tracing::warn!("{} has no leader: {reason}", self.inner.address);
@@ -220,7 +235,7 @@ impl RemoteInner {
     ) -> Result<Arc<Connection>, Error> {
         let begun = Instant::now();
         let connected =
-            dial(&self.address, (&self.cluster, self.group), &self.credentials, self.connect_max).await;
+            dial(&self.address, &self.cluster, self.group, &self.credentials, self.connect_timeout).await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
         let stream = connected.map_err(|problem| self.unreachable(&problem))?;
@@ -239,7 +254,7 @@ impl Endpoint for Remote {
     }
 
     fn why_no_leader(&self) -> Option<String> {
-        lock(&self.unled).clone()
+        lock(&self.no_leader).clone()
     }
 }
 
@@ -254,8 +269,8 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::connection::read_frame;
-    use crate::wire::{self, MAGIC, WELCOME};
+    use crate::protocol::stream::read_frame;
+    use crate::protocol::wire::{self, MAGIC, WELCOME};
 
     /// The request is refused only if all addresses are invalid: otherwise another member may respond.
     #[tokio::test]
@@ -278,24 +293,24 @@ mod tests {
         // The OS accepts connections, but nothing completes the handshake.
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = member.local_addr().unwrap().to_string();
-        let connect_max = Duration::from_secs(1);
+        let connect_timeout = Duration::from_secs(1);
         let remote =
-            Remote::within(connect_max, "counters".to_owned(), address, ClientCredentials::default());
+            Remote::within(connect_timeout, "counters".to_owned(), address, ClientCredentials::default());
         assert!(remote.connection().await.is_err());
         let begun = Instant::now();
-        while begun.elapsed() < UNRESPONSIVE_PAUSE + Duration::from_millis(200) {
+        while begun.elapsed() < UNRESPONSIVE_BACKOFF + Duration::from_millis(200) {
             let asked = Instant::now();
             assert!(remote.connection().await.is_err());
-            assert!(asked.elapsed() < connect_max, "it waited {:?}", asked.elapsed());
+            assert!(asked.elapsed() < connect_timeout, "it waited {:?}", asked.elapsed());
             sleep(Duration::from_millis(10)).await;
         }
-        let greeting = tokio::spawn(async move {
-            let mut greeted = Vec::new();
+        let handshake = tokio::spawn(async move {
+            let mut connected_peer = Vec::new();
             loop {
                 let (mut stream, _) = member.accept().await.unwrap();
                 // Connections of callers that gave up may be closed.
                 let _ = stream.write_u8(WELCOME).await;
-                greeted.push(stream);
+                connected_peer.push(stream);
             }
         });
         let answers = async {
@@ -304,20 +319,20 @@ mod tests {
             }
         };
         timeout(Duration::from_secs(20), answers).await.expect("a member that is back is found");
-        greeting.abort();
+        handshake.abort();
     }
 
-    const UNLED: &str = "node 3 has not answered; start it";
+    const NO_LEADER_REASON: &str = "node 3 has not answered; start it";
 
     /// Accepts a client, and replies to its first request with `NoLeader` and a reason.
-    async fn answer_unled(member: &TcpListener) -> (OwnedReadHalf, OwnedWriteHalf) {
+    async fn reply_no_leader(member: &TcpListener) -> (OwnedReadHalf, OwnedWriteHalf) {
         let (mut reader, mut writer) = member.accept().await.unwrap().0.into_split();
         writer.write_u8(WELCOME).await.unwrap();
         let mut hello = [0; MAGIC.len() + 1 + "counters".len()];
         reader.read_exact(&mut hello).await.unwrap();
         let (number, _) = wire::decode_call(read_frame(&mut reader, 1024).await.unwrap()).unwrap();
-        let unled = Err(Error::NoLeader { waited: Duration::ZERO, removed: None });
-        writer.write_all(&wire::encode_reply(number, &(None, unled), UNLED)).await.unwrap();
+        let no_leader = Err(Error::NoLeader { waited: Duration::ZERO, removed: None });
+        writer.write_all(&wire::encode_reply(number, &(None, no_leader), NO_LEADER_REASON)).await.unwrap();
         (reader, writer)
     }
 
@@ -327,8 +342,8 @@ mod tests {
         let remote = Remote::new("counters", member.local_addr().unwrap().to_string());
         let ask = || remote.ask(Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() });
         // The member closes the connection instead of replying.
-        let (_, (mut reader, writer)) = join!(ask(), answer_unled(&member));
-        assert_eq!(remote.why_no_leader().as_deref(), Some(UNLED));
+        let (_, (mut reader, writer)) = join!(ask(), reply_no_leader(&member));
+        assert_eq!(remote.why_no_leader().as_deref(), Some(NO_LEADER_REASON));
         let end = async {
             read_frame(&mut reader, 1024).await.unwrap();
             drop((reader, writer));
@@ -336,8 +351,8 @@ mod tests {
         assert!(join!(ask(), end).0.unwrap_err().may_have_happened());
         assert_eq!(remote.why_no_leader(), None);
         // The member closes the connection, and closes the next connection before the handshake.
-        let (_, stream) = join!(ask(), answer_unled(&member));
-        assert_eq!(remote.why_no_leader().as_deref(), Some(UNLED));
+        let (_, stream) = join!(ask(), reply_no_leader(&member));
+        assert_eq!(remote.why_no_leader().as_deref(), Some(NO_LEADER_REASON));
         drop(stream);
         while !remote.inner.connection.lock().await.as_ref().unwrap().has_ended() {
             sleep(Duration::from_millis(1)).await;

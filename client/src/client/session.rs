@@ -1,12 +1,12 @@
 //! [`Session`]: the client side of a session, which allocates the sequence numbers of commands.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use consensus_api::SessionId;
 use tokio::sync::Notify;
 
-use crate::connection::lock;
-use crate::sequences::Sequences;
+use crate::lock::lock;
 
 /// An open session, shared by the commands in flight.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(crate) struct Session {
     pub(crate) id: SessionId,
     sequences: Mutex<Sequences>,
     /// Notified when a command finishes, which may advance the window.
-    room: Notify,
+    window_advanced: Notify,
 }
 
 /// A sequence number that is in use until this is dropped.
@@ -26,13 +26,13 @@ pub(crate) struct SequenceGuard<'a> {
 
 impl Session {
     pub(crate) fn new(id: SessionId) -> Self {
-        Self { id, sequences: Mutex::default(), room: Notify::new() }
+        Self { id, sequences: Mutex::default(), window_advanced: Notify::new() }
     }
 
     /// Allocates a sequence number, waiting while the window is full.
     pub(crate) async fn number(&self) -> SequenceGuard<'_> {
         loop {
-            let freed = self.room.notified();
+            let freed = self.window_advanced.notified();
             if let Some(sequence) = lock(&self.sequences).take() {
                 return SequenceGuard { sequence, session: self };
             }
@@ -49,6 +49,68 @@ impl Session {
 impl Drop for SequenceGuard<'_> {
     fn drop(&mut self) {
         lock(&self.session.sequences).done(self.sequence);
-        self.session.room.notify_waiters();
+        self.session.window_advanced.notify_waiters();
+    }
+}
+
+/// Allocator of sequence numbers, which tracks the unfinished commands. Numbers start at 1 and are never reused.
+#[derive(Debug, Default)]
+struct Sequences {
+    newest: u64,
+    outstanding: BTreeSet<u64>,
+}
+
+/// Maximum distance between a new number and the lowest unfinished number: half of what the replicas allow.
+const WINDOW: u64 = 512;
+
+impl Sequences {
+    /// Allocates the next number. Returns `None` while the window is full.
+    fn take(&mut self) -> Option<u64> {
+        let next = self.newest + 1;
+        if next - self.lowest_outstanding() >= WINDOW {
+            return None;
+        }
+        self.newest = next;
+        self.outstanding.insert(next);
+        Some(next)
+    }
+
+    /// Marks a command as finished or abandoned.
+    fn done(&mut self, sequence: u64) {
+        self.outstanding.remove(&sequence);
+    }
+
+    /// Returns the number below which all commands are finished or abandoned.
+    fn lowest_outstanding(&self) -> u64 {
+        self.outstanding.first().copied().unwrap_or(self.newest + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lowest_outstanding_advances_past_finished_commands() {
+        let mut sequences = Sequences::default();
+        assert_eq!(sequences.lowest_outstanding(), 1);
+        assert_eq!([(); 3].map(|()| sequences.take()), [Some(1), Some(2), Some(3)]);
+        sequences.done(2);
+        assert_eq!(sequences.lowest_outstanding(), 1);
+        sequences.done(1);
+        assert_eq!(sequences.lowest_outstanding(), 3);
+        sequences.done(3);
+        assert_eq!(sequences.lowest_outstanding(), 4);
+    }
+
+    #[test]
+    fn stuck_command_blocks_numbers_beyond_window() {
+        let mut sequences = Sequences::default();
+        let given = std::iter::from_fn(|| sequences.take()).take(10_000).count() as u64;
+        assert_eq!(given, WINDOW);
+        (2..=given).for_each(|sequence| sequences.done(sequence));
+        assert_eq!(sequences.take(), None);
+        sequences.done(1);
+        assert_eq!(sequences.take(), Some(given + 1));
     }
 }

@@ -36,21 +36,21 @@ impl Queryable for Sum {
 
 /// An endpoint that opens only 1 session and fails every command with `SessionExpired`. The first command fails after `FIRST_REPLY_DELAY`.
 #[derive(Default)]
-struct Forgetful {
+struct ExpiringSessions {
     opened: AtomicU64,
     commands: AtomicU64,
 }
 
-const FIRST_ANSWER_AFTER: Duration = Duration::from_secs(20);
+const FIRST_REPLY_DELAY: Duration = Duration::from_secs(20);
 
 #[async_trait]
-impl Endpoint for Forgetful {
+impl Endpoint for ExpiringSessions {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         let session = SessionId::default();
         match request {
             Request::Session { op: SessionOp::Command { .. }, .. } => {
                 if self.commands.fetch_add(1, Ordering::Relaxed) == 0 {
-                    sleep(FIRST_ANSWER_AFTER).await;
+                    sleep(FIRST_REPLY_DELAY).await;
                 }
                 Err(Error::SessionExpired { session })
             }
@@ -68,28 +68,28 @@ impl Endpoint for Forgetful {
 
 #[tokio::test(start_paused = true)]
 async fn expired_session_reopening_respects_deadline() {
-    let member: Arc<dyn Endpoint> = Arc::new(Forgetful::default());
+    let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
     let minute = Duration::from_secs(60);
-    let options = ClientOptions { attempt_max: minute, session_idle_max: minute, ..ClientOptions::default() };
-    let client = Client::<Sum>::new([(NodeId(1), member)], options);
+    let config = ClientConfig { attempt_max: minute, session_idle_max: minute, ..ClientConfig::default() };
+    let client = Client::<Sum>::with_config([(NodeId(1), member)], config.clone());
     let (other, begun) = (client.clone(), Instant::now());
     let first = tokio::spawn(async move { (client.execute(&1).await, begun.elapsed()) });
-    sleep(FIRST_ANSWER_AFTER / 2).await;
+    sleep(FIRST_REPLY_DELAY / 2).await;
     let second = tokio::spawn(async move { other.execute(&1).await });
     let (ended, after) = first.await.unwrap();
     assert!(matches!(ended, Err(Error::NoLeader { .. })), "{ended:?}");
-    assert!(after <= options.deadline + Duration::from_millis(10), "it ended after {after:?}");
+    assert!(after <= config.deadline + Duration::from_millis(10), "it ended after {after:?}");
     assert!(second.await.unwrap().is_err());
 }
 
 /// An endpoint with a fixed round-trip time. Records the expiry of each session, which follows the timeout that the client requested.
-struct Distant {
+struct HighLatency {
     round_trip: Duration,
     expiries: std::sync::Mutex<Vec<Instant>>,
 }
 
 #[async_trait]
-impl Endpoint for Distant {
+impl Endpoint for HighLatency {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         sleep(self.round_trip).await;
         let (session, mut expiries) = (SessionId::default(), self.expiries.lock().unwrap());
@@ -112,9 +112,9 @@ impl Endpoint for Distant {
 async fn session_timeout_below_round_trip_reopens_once() {
     for (idle_max_ms, round_trip_ms, sessions) in [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)] {
         let [session_idle_max, round_trip] = [idle_max_ms, round_trip_ms].map(Duration::from_millis);
-        let member = Arc::new(Distant { round_trip, expiries: Vec::new().into() });
-        let options = ClientOptions { session_idle_max, ..ClientOptions::default() };
-        let client = Client::<Sum>::new([(NodeId(1), member.clone() as Arc<dyn Endpoint>)], options);
+        let member = Arc::new(HighLatency { round_trip, expiries: Vec::new().into() });
+        let config = ClientConfig { session_idle_max, ..ClientConfig::default() };
+        let client = Client::<Sum>::with_config([(NodeId(1), member.clone() as Arc<dyn Endpoint>)], config);
         assert_eq!(client.execute(&7).await, Ok(7));
         assert_eq!(member.expiries.lock().unwrap().len(), sessions, "{session_idle_max:?}, {round_trip:?}");
     }
@@ -140,26 +140,26 @@ impl Endpoint for Slow {
     }
 }
 
-fn slow() -> (Client<Sum>, ClientOptions) {
+fn slow() -> (Client<Sum>, ClientConfig) {
     let member: Arc<dyn Endpoint> = Arc::new(Slow);
-    let options = ClientOptions { attempt_max: Duration::from_secs(60), ..ClientOptions::default() };
-    (Client::new([(NodeId(1), member)], options), options)
+    let config = ClientConfig { attempt_max: Duration::from_secs(60), ..ClientConfig::default() };
+    (Client::with_config([(NodeId(1), member)], config.clone()), config)
 }
 
 /// Returns the error of `ask`, and asserts that `ask` ends by its deadline.
-async fn late<T>(options: ClientOptions, ask: impl Future<Output = Result<T, Error>>) -> Error {
-    let asked = timeout(options.deadline + Duration::from_millis(10), ask).await;
+async fn error_by_deadline<T>(config: &ClientConfig, ask: impl Future<Output = Result<T, Error>>) -> Error {
+    let asked = timeout(config.deadline + Duration::from_millis(10), ask).await;
     asked.expect("it ends at its deadline").err().expect("no member can have answered")
 }
 
 /// Waiting for the session and closing it share one deadline.
 #[tokio::test(start_paused = true)]
 async fn close_during_session_open_respects_deadline() {
-    let (client, options) = slow();
+    let (client, config) = slow();
     let other = client.clone();
     let opening = tokio::spawn(async move { other.execute(&1).await });
     sleep(OPENED_AFTER / 2).await;
-    let error = late(options, client.close()).await;
+    let error = error_by_deadline(&config, client.close()).await;
     assert!(matches!(error, Error::NoLeader { .. }), "{error:?}");
     assert!(opening.await.unwrap().is_err());
 }
@@ -167,10 +167,13 @@ async fn close_during_session_open_respects_deadline() {
 /// A command that is opening the session holds the lock forever if its future is no longer polled.
 #[tokio::test(start_paused = true)]
 async fn request_behind_unpolled_session_open_respects_deadline() {
-    let (client, options) = slow();
+    let (client, config) = slow();
     let mut opening = pin!(client.execute(&1));
     assert!(opening.as_mut().now_or_never().is_none());
-    for error in [late(options, client.close()).await, late(options, client.execute(&2)).await] {
+    for error in [
+        error_by_deadline(&config, client.close()).await,
+        error_by_deadline(&config, client.execute(&2)).await,
+    ] {
         assert!(matches!(error, Error::NoLeader { .. }), "{error:?}");
     }
 }
@@ -181,20 +184,20 @@ async fn wrong_address_is_reported_as_unreachable() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    let options = ClientOptions { deadline: Duration::from_secs(1), ..ClientOptions::default() };
-    let client = Client::<Sum>::remote("sums", [(1_u64, address.clone())], options);
+    let config = ClientConfig { deadline: Duration::from_secs(1), ..ClientConfig::default() };
+    let client = Client::<Sum>::with_config(Remote::members("sums", [(1_u64, address.clone())]), config);
     for error in [client.execute(&1).await.unwrap_err(), client.query(&()).await.unwrap_err()] {
-        let told = error.to_string();
-        assert!(told.starts_with(&format!("no member answers at {address}: ")), "{told}");
-        assert!(!told.contains("the node has stopped"), "{told}");
+        let outcome = error.to_string();
+        assert!(outcome.starts_with(&format!("no member answers at {address}: ")), "{outcome}");
+        assert!(!outcome.contains("the node has stopped"), "{outcome}");
     }
 }
 
 #[tokio::test]
 async fn option_out_of_range_is_refused_by_name() {
-    let member: Arc<dyn Endpoint> = Arc::new(Forgetful::default());
-    let options = ClientOptions { attempt_max: Duration::ZERO, ..ClientOptions::default() };
-    let refused = Client::<Sum>::new([(NodeId(1), member)], options).query(&()).await.unwrap_err();
-    let words = "attempt_max is 0ns; it may be";
-    assert!(matches!(&refused, Error::Refused { reason } if reason.contains(words)), "{refused}");
+    let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
+    let config = ClientConfig { attempt_max: Duration::ZERO, ..ClientConfig::default() };
+    let refused = Client::<Sum>::with_config([(NodeId(1), member)], config).query(&()).await.unwrap_err();
+    let text = "attempt_max is 0ns; it may be";
+    assert!(matches!(&refused, Error::Refused { reason } if reason.contains(text)), "{refused}");
 }

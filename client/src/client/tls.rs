@@ -16,9 +16,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 
-use crate::reloadable::{Reloadable, Sources};
-
-pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
+use crate::protocol::reloadable::{Reloadable, Sources};
+use crate::protocol::wire::PROTOCOL;
 
 /// Client-side TLS settings. The member's certificate must be signed by the given CA and name the dialled host, as with HTTPS.
 ///

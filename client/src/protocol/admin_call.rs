@@ -1,12 +1,10 @@
 //! [`AdminCall`]: administrative requests and their encoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Error, Membership, NodeId, Queryable};
-use node::{Node, Status};
+use consensus_api::{Membership, NodeId};
 
-use crate::access::Permission;
-use crate::admin::status;
-use crate::wire::WireError;
+use crate::protocol::permission::Permission;
+use crate::protocol::wire::WireError;
 
 /// An administrative request to a member. `decode` lists the wire number of each variant.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,10 +42,6 @@ pub(crate) enum AdminCall {
     Groups,
 }
 
-const RUNS: &str =
-    "this node runs already, and a backup begins a new cluster; name a node that waits for one";
-const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names none";
-
 impl AdminCall {
     /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
@@ -66,7 +60,7 @@ impl AdminCall {
     }
 
     /// Returns whether this call is read-only, and therefore safe to retry.
-    pub(crate) const fn only_reads(&self) -> bool {
+    pub(crate) const fn is_read_only(&self) -> bool {
         matches!(self, Self::Status | Self::Members | Self::Groups)
     }
 
@@ -116,31 +110,6 @@ impl AdminCall {
             _ => return Err(WireError("an unknown admin call")),
         })
     }
-
-    /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
-    pub(crate) async fn carry_out<S: Queryable, D>(
-        self,
-        node: &Node<S, D>,
-        status: impl FnOnce() -> Status,
-    ) -> Result<Bytes, Error> {
-        match self {
-            Self::Status => return Ok(status::encode(&status(), node.cluster_id())),
-            Self::Members => return Ok(node.members().await?.encode()),
-            Self::TakeSnapshot => {
-                return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
-            }
-            Self::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
-            Self::Groups => return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() }),
-            Self::Backup { .. } | Self::Restore => return Err(Error::Refused { reason: RUNS.to_owned() }),
-            Self::AddLearner { node: other, address } => node.add_learner(other, address).await,
-            Self::Promote { node: other } => node.promote(other).await,
-            Self::Remove { node: other, forced: false } => node.remove(other).await,
-            Self::Remove { node: other, forced: true } => node.force_remove(other).await,
-            Self::SetAddress { node: other, address } => node.set_address(other, address).await,
-            Self::TransferLeadership { to } => node.transfer_leadership(to).await,
-        }
-        .map(|()| Bytes::new())
-    }
 }
 
 #[cfg(test)]
@@ -149,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    fn form(call: &AdminCall) -> Bytes {
+    fn encoded(call: &AdminCall) -> Bytes {
         let mut out = BytesMut::new();
         call.encode(&mut out);
         out.freeze()
@@ -175,7 +144,7 @@ mod tests {
             AdminCall::AwaitsBackup,
             AdminCall::Groups,
         ] {
-            assert_eq!(AdminCall::decode(form(&call)), Ok(call));
+            assert_eq!(AdminCall::decode(encoded(&call)), Ok(call));
         }
     }
 
@@ -183,7 +152,7 @@ mod tests {
     fn decode_oversized_address_fails() {
         let address = "x".repeat(Membership::ADDRESS_BYTES_MAX + 1);
         let call = AdminCall::SetAddress { node: NodeId(1), address };
-        assert!(AdminCall::decode(form(&call)).is_err());
+        assert!(AdminCall::decode(encoded(&call)).is_err());
     }
 
     proptest! {

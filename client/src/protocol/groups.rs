@@ -8,8 +8,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{GroupId, Index, NodeId, Role};
 use node::Status;
 
-use crate::admin::status::{ROLES, get_list, get_option, get_text, put_list, put_option, put_text};
-use crate::wire::WireError;
+use crate::protocol::status::{ROLES, get_list, get_option, get_text, put_list, put_option, put_text};
+use crate::protocol::wire::WireError;
 
 /// Summary of a group's replica on a host. Returned by [`AdminClient::groups`](crate::AdminClient::groups).
 #[derive(Clone, PartialEq, Eq, Debug)]

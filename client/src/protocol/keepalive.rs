@@ -7,29 +7,29 @@ use tokio::net::TcpStream;
 
 /// The idle time before the first probe.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
-const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 #[cfg(unix)]
 const PROBES: u32 = 3;
 /// `TCP_USER_TIMEOUT`: the connection is closed when sent data stays unacknowledged for this duration.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
+const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Enables TCP keepalive, so that the OS closes the connection within 1 minute after the peer's machine has disappeared. For custom
 /// listeners: a [`ClientListener`](crate::ClientListener) does this for each of its clients.
 pub fn enable_keepalive(stream: &TcpStream) {
     let socket = SockRef::from(stream);
-    let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY);
+    let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_INTERVAL);
     #[cfg(unix)]
     let probes = probes.with_retries(PROBES);
     // If this fails, the idle timeout `idle_max` closes the connection later.
     let _ = socket.set_tcp_keepalive(&probes);
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
+    let _ = socket.set_tcp_user_timeout(Some(USER_TIMEOUT));
 }
 
 /// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to a slow disk or network, and the OS would
 /// treat a live peer that does not read as dead.
-pub(crate) fn allow_pauses(stream: &TcpStream) {
+pub(crate) fn disable_user_timeout(stream: &TcpStream) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let _ = SockRef::from(stream).set_tcp_user_timeout(None);
     #[cfg(not(any(target_os = "linux", target_os = "android")))]

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use consensus_api::TransportError;
 
-use crate::connection::lock;
+use crate::lock::lock;
 
 /// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {
@@ -43,7 +43,7 @@ impl<S: Sources> Reloadable<S> {
         let own = Arc::new(Mutex::new((sources, loaded)));
         {
             let mut family = lock(&family);
-            family.retain(|one| one.strong_count() > 0);
+            family.retain(|entry| entry.strong_count() > 0);
             family.push(Arc::downgrade(&own));
         }
         Ok(Self { own, family })
@@ -52,14 +52,14 @@ impl<S: Sources> Reloadable<S> {
     /// Applies `change` to the sources of the whole family and reloads them. If any source is invalid, nothing changes.
     pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
         let family: Vec<_> = lock(&self.family).iter().filter_map(Weak::upgrade).collect();
-        let renewed = family.iter().map(|one| {
-            let mut sources = lock(one).0.clone();
+        let renewed = family.iter().map(|entry| {
+            let mut sources = lock(entry).0.clone();
             change(&mut sources);
             let loaded = sources.load()?;
             Ok((sources, loaded))
         });
         let renewed: Vec<_> = renewed.collect::<Result<_, TransportError>>()?;
-        family.iter().zip(renewed).for_each(|(one, renewed)| *lock(one) = renewed);
+        family.iter().zip(renewed).for_each(|(entry, renewed)| *lock(entry) = renewed);
         Ok(())
     }
 
@@ -91,8 +91,8 @@ mod tests {
     #[test]
     fn reload_skips_dropped_configurations() {
         let file = || Arc::new(AtomicBool::new(true));
-        let (one, other) = (file(), file());
-        let kept = Reloadable::new(Files(vec![one])).unwrap();
+        let (entry, other) = (file(), file());
+        let kept = Reloadable::new(Files(vec![entry])).unwrap();
         let used = kept.clone().with(|files| files.0.push(other.clone())).unwrap();
         assert_eq!((kept.loaded(|count| *count), used.loaded(|count| *count)), (1, 2));
         other.store(false, Ordering::Relaxed);

@@ -24,12 +24,12 @@ use consensus_api::{
 };
 use node::{Removal, Status, StoreRefusal};
 
-use crate::connection::lock;
-use crate::wire::WireError;
+use crate::lock::lock;
+use crate::protocol::wire::WireError;
 
 pub(super) const ROLES: [Role; 5] =
     [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
-const REACHES: [(ConnectionState, &str); 3] = [
+const CONNECTION_STATES: [(ConnectionState, &str); 3] = [
     (ConnectionState::Untried, "untried"),
     (ConnectionState::Open, "open"),
     (ConnectionState::Closed, "closed"),
@@ -73,7 +73,7 @@ pub(crate) fn encode(status: &Status, cluster_id: Option<ClusterId>) -> Bytes {
     put_list(&status.connections, &mut out, |connection, out| {
         out.put_u64_le(connection.peer.0);
         put_text(&connection.address, out);
-        let reach = REACHES.iter().find(|(reach, _)| *reach == connection.reach);
+        let reach = CONNECTION_STATES.iter().find(|(reach, _)| *reach == connection.reach);
         put_text(reach.map_or("", |(_, name)| name), out);
         out.put_u8(connection.calls.into());
         put_option(connection.refusal.as_ref(), out, |refusal, out| {
@@ -127,7 +127,7 @@ fn get_status(from: &mut Bytes) -> Result<Status, WireError> {
     let connections = get_list(from, |from| {
         let (peer, address, reach) =
             (NodeId(from.try_get_u64_le()?), get_text(from)?.into(), get_text(from)?);
-        let reach = REACHES
+        let reach = CONNECTION_STATES
             .iter()
             .find(|(_, name)| *name == reach)
             .map_or(ConnectionState::Untried, |(reach, _)| *reach);
@@ -282,21 +282,21 @@ mod tests {
         let status = full();
         let id = Some(ClusterId([7; 16]));
         assert_eq!(decode_cluster_id(encode(&status, id)), Ok(id));
-        let form = encode(&status, None);
-        assert_eq!(decode_cluster_id(form.clone()), Ok(None));
-        assert_eq!(decode(form.clone()), Ok(status));
-        for len in 0..form.len() {
-            assert!(decode(form.slice(..len)).is_err(), "{len}");
+        let encoded = encode(&status, None);
+        assert_eq!(decode_cluster_id(encoded.clone()), Ok(None));
+        assert_eq!(decode(encoded.clone()), Ok(status));
+        for len in 0..encoded.len() {
+            assert!(decode(encoded.slice(..len)).is_err(), "{len}");
         }
     }
 
     proptest! {
         #[test]
         fn decode_corrupted_byte_never_panics(at in 0..400_usize, byte: u8) {
-            let mut form = encode(&full(), None).to_vec();
-            let at = at % form.len();
-            form[at] = byte;
-            let _ = decode(form.into());
+            let mut encoded = encode(&full(), None).to_vec();
+            let at = at % encoded.len();
+            encoded[at] = byte;
+            let _ = decode(encoded.into());
         }
     }
 }

@@ -10,12 +10,12 @@
 //! client  u8 0: it has no secret;  or u8 1, HMAC-SHA256 with its secret over both messages
 //! member  u8 0: welcome, and if the client has proven a secret, the member's own HMAC;  or a refusal
 //!
-//! or, for a group other than 0, the same exchange after this first message:
+//! or, for a group other than 0, the same connection after this first message:
 //! client  8 bytes "qrclnt03"; u8 length and name of the cluster; u32 group; 16 random bytes
 //!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
-//!   u64  request number, which the reply repeats
+//!   u64  request number, code the reply repeats
 //!   u8   kind, and by kind:
 //!     1  request in a session   the session header (see SessionOp), then the command
 //!     2  query                  u8 level (1 linearizable, 2 lease, 3 at least, 4 stale), u64 index or milliseconds,
@@ -33,14 +33,15 @@
 //!
 //! All numbers are little-endian. A length is checked before anything is allocated for it.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp};
 use node::{ReadLevel, SessionAnswer};
 
-use crate::admin::call::AdminCall;
-use crate::endpoint::{Reply, Request};
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::message::{Reply, Request};
 
 /// Magic of the handshake without authentication.
 pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
@@ -48,6 +49,9 @@ pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
 pub(crate) const PROVING_MAGIC: &[u8; 8] = b"qrclnt02";
 /// Magic of the challenge-response handshake with a group ID.
 pub(crate) const GROUP_MAGIC: &[u8; 8] = b"qrclnt03";
+/// The ALPN protocol name of the client port, which distinguishes the port from other TLS services.
+#[cfg(feature = "tls")]
+pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
 /// The group ID of a connection that only lists the groups.
 pub(crate) const NO_GROUP: GroupId = GroupId(u32::MAX);
 pub(crate) const WELCOME: u8 = 0;
@@ -60,9 +64,11 @@ pub(crate) const NONCE_BYTES: usize = 16;
 pub(crate) const HEADER_BYTES: usize = 8;
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of backup bytes in a frame.
-pub(crate) const PIECE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
+/// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Frame kind of a backup chunk.
-const PIECE: u8 = 5;
+const CHUNK: u8 = 5;
 /// Size of the request number, which precedes the frame kind.
 const NUMBER_BYTES: usize = 8;
 /// Upper bound of the bytes in a frame besides the command, query or response.
@@ -230,13 +236,13 @@ pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, Answered, Option<Str
 }
 
 /// Encodes a backup chunk as a frame.
-pub(crate) fn encode_piece(number: u64, piece: &[u8]) -> Bytes {
-    frame(number, PIECE, |out| out.put_slice(piece))
+pub(crate) fn encode_chunk(number: u64, chunk: &[u8]) -> Bytes {
+    frame(number, CHUNK, |out| out.put_slice(chunk))
 }
 
 /// Returns the backup chunk in a frame's contents, or `None` for another kind of frame.
-pub(crate) fn decode_piece(contents: &Bytes) -> Option<Bytes> {
-    (contents.get(NUMBER_BYTES) == Some(&PIECE)).then(|| contents.slice(NUMBER_BYTES + 1..))
+pub(crate) fn decode_chunk(contents: &Bytes) -> Option<Bytes> {
+    (contents.get(NUMBER_BYTES) == Some(&CHUNK)).then(|| contents.slice(NUMBER_BYTES + 1..))
 }
 
 fn put_session(session: SessionId, out: &mut BytesMut) {
@@ -249,10 +255,10 @@ fn get_session(from: &mut Bytes) -> Result<SessionId, WireError> {
 }
 
 /// The `reason` of an `OutcomeUnknown` that was received from a member.
-const UNKNOWN_THERE: &str = "the member that was asked does not know the outcome";
+const UNKNOWN_ON_MEMBER: &str = "the member that was asked does not know the outcome";
 
 fn put_error(error: &Error, out: &mut BytesMut) {
-    let (which, one, two, text) = match error {
+    let (code, first, second, text) = match error {
         Error::NoLeader { waited, removed } => {
             let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
             (1, waited_ms, removed.map_or(0, |at| at.0), "")
@@ -266,25 +272,35 @@ fn put_error(error: &Error, out: &mut BytesMut) {
         // An error that this version cannot encode is sent as `OutcomeUnknown`.
         _ => (5, 0, 0, ""),
     };
-    out.put_u8(which);
-    out.put_u64_le(one);
-    out.put_u64_le(two);
+    out.put_u8(code);
+    out.put_u64_le(first);
+    out.put_u64_le(second);
     out.put_slice(text.as_bytes());
 }
 
 fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
-    let (which, one, two) = (from.try_get_u8()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let (code, first, second) = (from.try_get_u8()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
     let text = || String::from_utf8_lossy(from).into_owned();
-    Ok(match which {
-        1 => Error::NoLeader { waited: Duration::from_millis(one), removed: (two > 0).then_some(Index(two)) },
-        2 => Error::Busy { bytes_max: one as usize },
-        3 => Error::TooLarge { bytes: one as usize, bytes_max: two as usize },
+    Ok(match code {
+        1 => Error::NoLeader {
+            waited: Duration::from_millis(first),
+            removed: (second > 0).then_some(Index(second)),
+        },
+        2 => Error::Busy { bytes_max: first as usize },
+        3 => Error::TooLarge { bytes: first as usize, bytes_max: second as usize },
         4 => Error::Refused { reason: text() },
         6 => Error::StorageFull,
         7 => Error::Stopped { cause: text().into() },
-        8 => Error::SessionExpired { session: SessionId { index: Index(one), offset: two as u32 } },
-        _ => Error::OutcomeUnknown { reason: UNKNOWN_THERE },
+        8 => Error::SessionExpired { session: SessionId { index: Index(first), offset: second as u32 } },
+        _ => Error::OutcomeUnknown { reason: UNKNOWN_ON_MEMBER },
     })
+}
+
+/// Returns a fresh random nonce.
+pub(crate) fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
+    let mut nonce = [0; NONCE_BYTES];
+    getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(nonce)
 }
 
 #[cfg(test)]
@@ -307,7 +323,7 @@ mod tests {
             Err(Error::Busy { bytes_max: 6 }),
             Err(Error::TooLarge { bytes: 2, bytes_max: 1 }),
             Err(Error::Refused { reason: text() }),
-            Err(Error::OutcomeUnknown { reason: UNKNOWN_THERE }),
+            Err(Error::OutcomeUnknown { reason: UNKNOWN_ON_MEMBER }),
             Err(Error::StorageFull),
             Err(Error::Stopped { cause: text().into() }),
             Err(Error::SessionExpired { session }),
@@ -355,7 +371,7 @@ mod tests {
             let bytes = Bytes::from(bytes);
             let _ = decode_call(bytes.clone());
             let _ = decode_reply(bytes.clone());
-            let _ = decode_piece(&bytes.slice(..bytes.len().min(usize::from(kind) + 4)));
+            let _ = decode_chunk(&bytes.slice(..bytes.len().min(usize::from(kind) + 4)));
             let _ = header(&bytes);
         }
     }

@@ -12,40 +12,40 @@ use tokio::time::sleep;
 use crate::panics::log_panic;
 
 /// Backoff after a failed accept, for example because too many files are open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Lower bound of the limit on concurrent handshakes, however few clients the listener admits.
-const GREETINGS_MIN: usize = 64;
+const HANDSHAKES_MIN: usize = 64;
 
 /// Accepts connections and spawns `serve` for each. Dropping the future closes all connections.
 ///
 /// `serve` sets its flag once the client is admitted. Beyond `handshakes_max` pending handshakes, the oldest is aborted.
 pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
-    greetings_max: usize,
+    handshakes_max: usize,
     serve: impl Fn(TcpStream, Arc<AtomicBool>) -> F,
 ) {
     // Dropping the set aborts every connection task.
     let mut connections = JoinSet::new();
     // Connections that may still be in their handshake, oldest first, each with its `is_admitted` flag.
-    let mut greeting: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
-    let greetings_max = greetings_max.max(GREETINGS_MIN);
+    let mut handshake: VecDeque<(AbortHandle, Arc<AtomicBool>)> = VecDeque::new();
+    let handshakes_max = handshakes_max.max(HANDSHAKES_MIN);
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
-                    greeting.retain(|(task, admitted)| !task.is_finished() && !admitted.load(Relaxed));
+                    handshake.retain(|(task, admitted)| !task.is_finished() && !admitted.load(Relaxed));
                     // Idle unauthenticated connections must not lock out real clients.
-                    if greeting.len() >= greetings_max && let Some((oldest, _)) = greeting.pop_front() {
+                    if handshake.len() >= handshakes_max && let Some((oldest, _)) = handshake.pop_front() {
                         oldest.abort();
                     }
                     let admitted = Arc::new(AtomicBool::new(false));
                     let task = connections.spawn(serve(stream, admitted.clone()));
-                    greeting.push_back((task, admitted));
+                    handshake.push_back((task, admitted));
                 }
                 Err(error) => {
                     tracing::warn!("a client could not be accepted: {error}");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             },
             // A task that panicked has dropped its socket, so its client does not hang.
@@ -78,8 +78,8 @@ mod tests {
             for count in 1..=2 {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
-                let told = "a client's connection panicked: a bug";
-                while read_to_string(&log).unwrap().matches(told).count() < count {
+                let outcome = "a client's connection panicked: a bug";
+                while read_to_string(&log).unwrap().matches(outcome).count() < count {
                     sleep(Duration::from_millis(5)).await;
                 }
             }

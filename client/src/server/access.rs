@@ -1,38 +1,15 @@
 //! [`ClientAccess`]: authentication and authorization of a listener's clients.
 
-use std::fmt;
 use std::io;
 
 use credentials::{Key, Secret, Socket};
 use tokio::net::TcpStream;
 
+use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
-use crate::listener_tls::ListenerTls;
+use crate::protocol::wire::MAGIC;
 #[cfg(feature = "tls")]
-use crate::wire::MAGIC;
-
-/// The access level of a client. Each level includes the levels before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[non_exhaustive]
-#[doc(alias = "role")]
-pub enum Permission {
-    /// Run queries, and read the cluster's status and members.
-    Read,
-    /// Also apply commands.
-    Write,
-    /// Also change the membership, transfer leadership, and take snapshots and backups.
-    Administer,
-}
-
-impl fmt::Display for Permission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Administer => "administer",
-        })
-    }
-}
+use crate::server::tls::ListenerTls;
 
 /// The access policy of a [`ClientListener`](crate::ClientListener): which clients are admitted, and with which [`Permission`].
 ///
@@ -91,16 +68,17 @@ impl ClientAccess {
 
     /// Returns whether every client that reaches the listener has `permission`.
     pub(crate) fn is_open_to(&self, permission: Permission) -> bool {
-        self.of_strangers() >= Some(permission)
+        self.anonymous_permission() >= Some(permission)
     }
 
     /// Returns the permission of a client that has neither secret nor certificate.
-    fn of_strangers(&self) -> Option<Permission> {
+    fn anonymous_permission(&self) -> Option<Permission> {
         #[cfg(feature = "tls")]
-        let knows_none = self.secrets.is_empty() && !self.tls.as_ref().is_some_and(ListenerTls::admits);
+        let has_no_credentials =
+            self.secrets.is_empty() && !self.tls.as_ref().is_some_and(ListenerTls::admits);
         #[cfg(not(feature = "tls"))]
-        let knows_none = self.secrets.is_empty();
-        self.anonymous.or_else(|| knows_none.then_some(Permission::Write))
+        let has_no_credentials = self.secrets.is_empty();
+        self.anonymous.or_else(|| has_no_credentials.then_some(Permission::Write))
     }
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
@@ -124,10 +102,10 @@ impl ClientAccess {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let Socket::Tls(stream) = socket else { return Err(DEMANDS_TLS) };
-            return Ok(tls.permission(stream).max(self.of_strangers()));
+            return Ok(tls.permission(stream).max(self.anonymous_permission()));
         }
         let _ = socket;
-        Ok(self.of_strangers())
+        Ok(self.anonymous_permission())
     }
 
     /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the key for the server's own proof.
@@ -147,14 +125,14 @@ mod tests {
     fn first_secret_disables_anonymous_access() {
         let open = ClientAccess::default();
         assert_eq!(
-            (open.of_strangers(), open.is_open_to(Permission::Write)),
+            (open.anonymous_permission(), open.is_open_to(Permission::Write)),
             (Some(Permission::Write), true)
         );
         let closed = open.secret(Permission::Read, Secret::new([1; 32]).unwrap());
-        assert_eq!((closed.of_strangers(), closed.is_open_to(Permission::Write)), (None, false));
+        assert_eq!((closed.anonymous_permission(), closed.is_open_to(Permission::Write)), (None, false));
         let readable = closed.anonymous(Permission::Read);
         assert_eq!(
-            (readable.of_strangers(), readable.is_open_to(Permission::Write)),
+            (readable.anonymous_permission(), readable.is_open_to(Permission::Write)),
             (Some(Permission::Read), false)
         );
     }

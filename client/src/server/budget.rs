@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::wire::OVERHEAD_BYTES;
+use crate::protocol::wire::OVERHEAD_BYTES;
 
 /// Maximum size in bytes of a small request or response. A connection reads this many bytes of a request before it reserves budget.
 pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -39,35 +40,48 @@ impl RequestBudget {
 /// Memory budget for responses that clients have not read yet. A response is already in memory, so it never waits: it gets a reservation
 /// or is dropped. Half is reserved for small responses, so that large unread responses do not affect other clients.
 #[derive(Clone)]
-pub(crate) struct AnswerBudget {
+pub(crate) struct ResponseBudget {
     pub(crate) bytes_max: usize,
     small: Arc<AtomicUsize>,
     large: Arc<AtomicUsize>,
 }
 
 /// A reservation in a [`ResponseBudget`], released on drop.
-pub(crate) struct AnswerShare {
+pub(crate) struct ResponseShare {
     bytes: usize,
     waiting_bytes: Arc<AtomicUsize>,
 }
 
-impl AnswerBudget {
+impl ResponseBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, small: Arc::default(), large: Arc::default() }
     }
 
     /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may exceed the limit, because a steady stream of
     /// responses would otherwise starve the largest responses.
-    pub(crate) fn share(&self, bytes: usize) -> Option<AnswerShare> {
+    pub(crate) fn share(&self, bytes: usize) -> Option<ResponseShare> {
         let waiting_bytes = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }.clone();
         let with_it = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);
         waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, with_it).ok()?;
-        Some(AnswerShare { bytes, waiting_bytes })
+        Some(ResponseShare { bytes, waiting_bytes })
     }
 }
 
-impl Drop for AnswerShare {
+impl Drop for ResponseShare {
     fn drop(&mut self) {
         self.waiting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
+}
+
+/// A frame to send, and the reservation that is held until the frame is written.
+pub(crate) type Outgoing = (Bytes, Reservation);
+
+/// A reservation that an outgoing frame holds until the frame is written.
+#[allow(dead_code, reason = "dropping it releases it")]
+pub(crate) enum Reservation {
+    Nothing,
+    /// A response's share of the response budget.
+    Answer(ResponseShare),
+    /// A slot in the bounded queue of a backup's unsent chunks.
+    Chunk(OwnedSemaphorePermit),
 }

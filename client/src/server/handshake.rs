@@ -8,109 +8,25 @@ use consensus_api::GroupId;
 use credentials::{Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
-use crate::access::{ClientAccess, Permission};
-use crate::client_credentials::ClientCredentials;
-#[cfg(feature = "tls")]
-use crate::client_tls::refusal_in;
-use crate::connection::write_flushed;
-use crate::keepalive::allow_pauses;
-use crate::wire::{CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME};
+use crate::protocol::keepalive::disable_user_timeout;
+use crate::protocol::permission::Permission;
+use crate::protocol::stream::write_flushed;
+use crate::protocol::wire::{
+    CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME, nonce,
+};
+use crate::server::access::ClientAccess;
 
-const NO_LISTENER: &str = "what listens there is no client port of a cluster";
-const CLOSED: &str = "it closed the connection; it runs version 0.1.0, which knows no secrets, or is no client port of a cluster";
-const CLOSED_TO_GROUPS: &str =
-    "it closed the connection; it runs a version that knows no groups, or is no client port of a cluster";
 pub(crate) const FULL: &str = "the member has as many clients as it takes; try another, or later";
 const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client one that it knows";
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str = "it asks for a secret or a certificate; give the client one that it knows";
 const WRONG_SECRET: &str = "the client's secret is none that this member knows; give both the same";
-const UNPROVEN: &str = "it does not know the client's secret; give it the same one, or check the address";
-
-/// Runs the client side of the handshake. The error states why the client was not admitted.
-pub(crate) async fn introduce(
-    stream: &mut Socket,
-    (cluster, group): (&str, GroupId),
-    credentials: &ClientCredentials,
-) -> Result<(), String> {
-    let secret = credentials.secret.as_ref();
-    // Use the oldest sufficient handshake version, so that older members accept it.
-    let names_group = group != GroupId::ZERO;
-    let proves = names_group || secret.is_some() || credentials.is_operator;
-    let (magic, why_closed) = match (names_group, proves) {
-        (true, _) => (GROUP_MAGIC, CLOSED_TO_GROUPS),
-        (false, true) => (PROVING_MAGIC, CLOSED),
-        (false, false) => (MAGIC, CLOSED),
-    };
-    let mut hello = magic.to_vec();
-    hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
-    hello.extend_from_slice(cluster.as_bytes());
-    if !proves {
-        send(stream, &hello).await;
-        return welcomed(stream).await;
-    }
-    if names_group {
-        hello.extend_from_slice(&group.0.to_le_bytes());
-    }
-    hello.extend_from_slice(&nonce().map_err(shown)?);
-    send(stream, &hello).await;
-    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
-    let mut challenge = vec![stream.read_u8().await.map_err(closed)?];
-    match challenge[0] {
-        CHALLENGE => {}
-        REFUSED => return Err(refusal(stream).await.map_err(shown)?),
-        _ => return Err(NO_LISTENER.to_owned()),
-    }
-    challenge.resize(1 + NONCE_BYTES, 0);
-    stream.read_exact(&mut challenge[1..]).await.map_err(shown)?;
-    let key = secret.map(|secret| secret.key(false));
-    let mut answer = vec![u8::from(key.is_some()) * PROOF];
-    answer.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
-    send(stream, &answer).await;
-    welcomed(stream).await?;
-    let Some(key) = key else { return Ok(()) };
-    let mut proof = [0; PROOF_BYTES];
-    stream.read_exact(&mut proof).await.map_err(shown)?;
-    if key.is_proof(&proof, Side::Called, &hello, &challenge) { Ok(()) } else { Err(UNPROVEN.to_owned()) }
-}
-
-/// Reads whether the member admits this client.
-async fn welcomed(stream: &mut Socket) -> Result<(), String> {
-    match stream.read_u8().await.map_err(shown)? {
-        WELCOME => Ok(()),
-        REFUSED => Err(refusal(stream).await.map_err(shown)?),
-        _ => Err(NO_LISTENER.to_owned()),
-    }
-}
-
-/// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and returns the member's reason if any.
-async fn send(stream: &mut Socket, bytes: &[u8]) {
-    let _ = write_flushed(stream, bytes).await;
-}
-
-#[cfg(not(feature = "tls"))]
-const fn refusal_in(_: &io::Error) -> Option<String> {
-    None
-}
-
-/// Formats an I/O error for the user.
-fn shown(error: io::Error) -> String {
-    refusal_in(&error).unwrap_or_else(|| error.to_string())
-}
-
-/// Reads the reason that follows the tag `REFUSED`.
-async fn refusal(stream: &mut Socket) -> io::Result<String> {
-    let len = stream.read_u16_le().await?;
-    let mut reason = vec![0; usize::from(len)];
-    stream.read_exact(&mut reason).await?;
-    Ok(String::from_utf8_lossy(&reason).into_owned())
-}
 
 /// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission and connection permit, or `None` if
 /// the client was refused.
 ///
 /// `take_permit` receives the requested group after authentication, and may refuse the client with a reason.
-pub(crate) async fn admit<P>(
+pub(crate) async fn server_handshake<P>(
     stream: &mut Socket,
     cluster: &str,
     access: &ClientAccess,
@@ -161,7 +77,7 @@ pub(crate) async fn admit<P>(
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // An administrator may download a backup.
-        allow_pauses(stream.tcp());
+        disable_user_timeout(stream.tcp());
     }
     Ok(Some((permission, permit)))
 }
@@ -201,13 +117,6 @@ async fn refuse<T>(stream: &mut Socket, reason: &str) -> io::Result<Option<T>> {
     Ok(None)
 }
 
-/// Returns a fresh random nonce.
-fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
-    let mut nonce = [0; NONCE_BYTES];
-    getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(nonce)
-}
-
 #[cfg(test)]
 mod tests {
     use credentials::Secret;
@@ -217,6 +126,8 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::client::credentials::ClientCredentials;
+    use crate::client::handshake::{CLOSED_TO_GROUPS, UNPROVEN, client_handshake};
 
     fn secret(byte: u8) -> Secret {
         Secret::new([byte; 32]).unwrap()
@@ -229,15 +140,16 @@ mod tests {
     }
 
     /// Runs a handshake. Returns the client's result and the permission that the member grants.
-    async fn greet(
+    async fn run_handshake(
         access: &ClientAccess,
         credentials: &ClientCredentials,
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
         let [mut client, mut member] = connected().await;
-        let introducing = introduce(&mut client, (cluster, GroupId::ZERO), credentials);
-        let (told, admitted) = join!(introducing, admit(&mut member, "orchard", access, |_| Ok(())));
-        (told, admitted.unwrap().map(|(permission, ())| permission))
+        let introducing = client_handshake(&mut client, cluster, GroupId::ZERO, credentials);
+        let (outcome, admitted) =
+            join!(introducing, server_handshake(&mut member, "orchard", access, |_| Ok(())));
+        (outcome, admitted.unwrap().map(|(permission, ())| permission))
     }
 
     #[tokio::test]
@@ -245,17 +157,20 @@ mod tests {
         let access =
             ClientAccess::default().secret(Permission::Write, secret(1)).secret(Permission::Read, secret(2));
         let proving = |byte| ClientCredentials::from(secret(byte));
-        assert_eq!(greet(&access, &proving(1), "orchard").await, (Ok(()), Some(Permission::Write)));
-        assert_eq!(greet(&access, &proving(2), "").await, (Ok(()), Some(Permission::Read)));
-        assert_eq!(greet(&access, &proving(3), "orchard").await, (Err(WRONG_SECRET.to_owned()), None));
-        let (told, admitted) = greet(&access, &proving(1), "meadow").await;
-        assert!(told.unwrap_err().contains("orchard, not to meadow") && admitted.is_none());
-        for without in [ClientCredentials::default(), ClientCredentials::default().of_operator()] {
+        assert_eq!(run_handshake(&access, &proving(1), "orchard").await, (Ok(()), Some(Permission::Write)));
+        assert_eq!(run_handshake(&access, &proving(2), "").await, (Ok(()), Some(Permission::Read)));
+        assert_eq!(
+            run_handshake(&access, &proving(3), "orchard").await,
+            (Err(WRONG_SECRET.to_owned()), None)
+        );
+        let (outcome, admitted) = run_handshake(&access, &proving(1), "meadow").await;
+        assert!(outcome.unwrap_err().contains("orchard, not to meadow") && admitted.is_none());
+        for without in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
             // Not even the cluster's name is revealed.
             let refused = (Err(ASKS_FOR_SECRET.to_owned()), None);
-            assert_eq!(greet(&access, &without, "meadow").await, refused, "{without:?}");
+            assert_eq!(run_handshake(&access, &without, "meadow").await, refused, "{without:?}");
             let readable = access.clone().anonymous(Permission::Read);
-            assert_eq!(greet(&readable, &without, "orchard").await, (Ok(()), Some(Permission::Read)));
+            assert_eq!(run_handshake(&readable, &without, "orchard").await, (Ok(()), Some(Permission::Read)));
         }
     }
 
@@ -273,28 +188,30 @@ mod tests {
             member.write_all(&proof).await.unwrap();
         };
         let credentials = ClientCredentials::from(secret(1));
-        let (told, ()) = join!(introduce(&mut client, ("orchard", GroupId::ZERO), &credentials), posing);
-        assert_eq!(told, Err(UNPROVEN.to_owned()));
+        let (outcome, ()) =
+            join!(client_handshake(&mut client, "orchard", GroupId::ZERO, &credentials), posing);
+        assert_eq!(outcome, Err(UNPROVEN.to_owned()));
     }
 
     /// Returns a client's first message, and the client's error when the member closes the connection, as an older member would.
     async fn hello_of(group: u32, credentials: ClientCredentials) -> (Vec<u8>, String) {
         let [mut client, mut member] = connected().await;
         member.shutdown().await.unwrap();
-        let told = introduce(&mut client, ("orchard", GroupId(group)), &credentials).await.unwrap_err();
+        let outcome =
+            client_handshake(&mut client, "orchard", GroupId(group), &credentials).await.unwrap_err();
         drop(client);
         let mut hello = Vec::new();
         member.read_to_end(&mut hello).await.unwrap();
-        (hello, told)
+        (hello, outcome)
     }
 
     #[tokio::test]
     async fn only_nonzero_group_uses_newest_handshake() {
         assert_eq!(hello_of(0, ClientCredentials::default()).await.0, b"qrclnt01\x07orchard");
         assert!(hello_of(0, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
-        let (hello, told) = hello_of(0x0107, ClientCredentials::default()).await;
+        let (hello, outcome) = hello_of(0x0107, ClientCredentials::default()).await;
         assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt03\x07orchard\x07\x01\0\0");
-        assert_eq!(told, CLOSED_TO_GROUPS);
+        assert_eq!(outcome, CLOSED_TO_GROUPS);
     }
 
     #[tokio::test]
@@ -307,27 +224,29 @@ mod tests {
             (ClientCredentials::default(), ASKS_FOR_SECRET),
         ] {
             let [mut client, mut member] = connected().await;
-            let admitting =
-                admit(&mut member, "orchard", &access, |group| Err::<(), _>(format!("no group {group}")));
-            let (told, _) = join!(introduce(&mut client, ("orchard", GroupId(7)), &credentials), admitting);
-            assert_eq!(told.unwrap_err(), reason);
+            let admitting = server_handshake(&mut member, "orchard", &access, |group| {
+                Err::<(), _>(format!("no group {group}"))
+            });
+            let (outcome, _) =
+                join!(client_handshake(&mut client, "orchard", GroupId(7), &credentials), admitting);
+            assert_eq!(outcome.unwrap_err(), reason);
         }
     }
 
     /// Feeds arbitrary bytes to both sides of the handshake. Returns whether the member and the client accepted them.
-    fn greet_noise(to_member: &[u8], to_client: &[u8]) -> [bool; 2] {
+    fn handshake_with_noise(to_member: &[u8], to_client: &[u8]) -> [bool; 2] {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let [mut stranger, mut member] = connected().await;
-            stranger.write_all(to_member).await.unwrap();
-            stranger.shutdown().await.unwrap();
+            let [mut unknown_peer, mut member] = connected().await;
+            unknown_peer.write_all(to_member).await.unwrap();
+            unknown_peer.shutdown().await.unwrap();
             let access = ClientAccess::default().secret(Permission::Read, secret(1));
-            let admitted = admit(&mut member, "orchard", &access, |_| Ok(())).await;
-            let [mut client, mut stranger] = connected().await;
-            stranger.write_all(to_client).await.unwrap();
-            stranger.shutdown().await.unwrap();
-            let told = introduce(&mut client, ("orchard", GroupId::ZERO), &secret(1).into()).await;
-            [matches!(admitted, Ok(Some(_))), told.is_ok()]
+            let admitted = server_handshake(&mut member, "orchard", &access, |_| Ok(())).await;
+            let [mut client, mut unknown_peer] = connected().await;
+            unknown_peer.write_all(to_client).await.unwrap();
+            unknown_peer.shutdown().await.unwrap();
+            let outcome = client_handshake(&mut client, "orchard", GroupId::ZERO, &secret(1).into()).await;
+            [matches!(admitted, Ok(Some(_))), outcome.is_ok()]
         })
     }
 
@@ -338,8 +257,8 @@ mod tests {
             kind in 0..4_u8,
             noise in prop::collection::vec(any::<u8>(), 0..400),
         ) {
-            let greeted = greet_noise(&[magic, &noise].concat(), &[&[kind], &noise[..]].concat());
-            prop_assert_eq!(greeted, [false; 2]);
+            let accepted = handshake_with_noise(&[magic, &noise].concat(), &[&[kind], &noise[..]].concat());
+            prop_assert_eq!(accepted, [false; 2]);
         }
     }
 }

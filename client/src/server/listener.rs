@@ -15,18 +15,19 @@ use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::accept::accept;
-use crate::access::{ClientAccess, Permission};
-use crate::admin::call::AdminCall;
-use crate::admin::groups::{self, GroupStatus};
-use crate::config::ClientListenerConfig;
-use crate::connection::{lock, read_frame, write_flushed};
-use crate::endpoint::Reply;
-use crate::greeting::{FULL, admit};
-use crate::keepalive::enable_keepalive;
-use crate::options::ClientPortOptions;
-use crate::server::{AnyHost, Limits, Server, Service, outgoing};
-use crate::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
+use crate::lock::lock;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::groups::{self, GroupStatus};
+use crate::protocol::keepalive::enable_keepalive;
+use crate::protocol::message::Reply;
+use crate::protocol::permission::Permission;
+use crate::protocol::stream::{read_frame, write_flushed};
+use crate::protocol::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
+use crate::server::accept::accept;
+use crate::server::access::ClientAccess;
+use crate::server::config::ClientListenerConfig;
+use crate::server::handshake::{FULL, server_handshake};
+use crate::server::service::{AnyHost, GroupService, Limits, Service, outgoing};
 
 /// The TCP server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
 ///
@@ -34,15 +35,12 @@ use crate::wire::{self, Call, NO_GROUP, OVERHEAD_BYTES};
 /// apply to all groups together. Invalid input closes the connection.
 pub struct ClientListener {
     address: SocketAddr,
-    port: Arc<Port>,
+    shared: Arc<Shared>,
     accepting: JoinHandle<()>,
 }
 
-#[deprecated(note = "it is called `ClientListener`")]
-pub type ClientPort = ClientListener;
-
 /// State shared by all connections of a listener.
-struct Port {
+struct Shared {
     cluster: ClusterName,
     node: NodeId,
     access: ClientAccess,
@@ -54,37 +52,74 @@ struct Port {
     host: Option<Arc<dyn AnyHost>>,
 }
 
-impl ClientListener {
+impl ClientListenerConfig {
+    /// Opens a client listener on a node. With port 0 the OS chooses a port.
+    ///
+    /// # Errors
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range.
     pub async fn open<S: Queryable, D: 'static>(
+        self,
         address: impl ToSocketAddrs,
         node: Node<S, D>,
-        options: ClientPortOptions,
-    ) -> io::Result<Self> {
-        ClientListenerConfig::from(options).open(address, node).await
+    ) -> io::Result<ClientListener> {
+        self.open_with_access(address, node, ClientAccess::default()).await
     }
 
-    pub(crate) async fn of_node<S: Queryable, D: 'static>(
-        options: ClientListenerConfig,
+    /// Opens a client listener like [`open`](Self::open), with an access policy.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub async fn open_with_access<S: Queryable, D: 'static>(
+        self,
+        address: impl ToSocketAddrs,
+        node: Node<S, D>,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        ClientListener::of_node(self, address, node, access).await
+    }
+
+    /// Opens a client listener for a host. The listener serves the groups that are [added](ClientListener::add_group) to it.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub async fn open_on_host<D: 'static, E: 'static>(
+        self,
+        address: impl ToSocketAddrs,
+        host: &Host<D, E>,
+        access: ClientAccess,
+    ) -> io::Result<ClientListener> {
+        self.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        ClientListener::of_host(self, address, host.clone(), access).await
+    }
+}
+
+impl ClientListener {
+    async fn of_node<S: Queryable, D: 'static>(
+        config: ClientListenerConfig,
         address: impl ToSocketAddrs,
         node: Node<S, D>,
         access: ClientAccess,
     ) -> io::Result<Self> {
-        let port = Port::new((node.cluster().clone(), node.id()), options, access, None);
-        port.serve_group(node.clone());
-        let (address, accepting) = port.listen(address).await?;
-        Ok(Self { address, port, accepting: tokio::spawn(node.supervise("its client listener", accepting)) })
+        let shared = Shared::new(node.cluster().clone(), node.id(), config, access, None);
+        shared.serve_group(node.clone());
+        let (address, accepting) = shared.listen(address).await?;
+        Ok(Self {
+            address,
+            shared,
+            accepting: tokio::spawn(node.supervise("its client listener", accepting)),
+        })
     }
 
-    pub(crate) async fn of_host<D: 'static, E: 'static>(
-        options: ClientListenerConfig,
+    async fn of_host<D: 'static, E: 'static>(
+        config: ClientListenerConfig,
         address: impl ToSocketAddrs,
         host: Host<D, E>,
         access: ClientAccess,
     ) -> io::Result<Self> {
-        let owner = (host.cluster().clone(), host.id());
-        let port = Port::new(owner, options, access, Some(Arc::new(host)));
-        let (address, accepting) = port.listen(address).await?;
-        Ok(Self { address, port, accepting: tokio::spawn(accepting) })
+        let shared = Shared::new(host.cluster().clone(), host.id(), config, access, Some(Arc::new(host)));
+        let (address, accepting) = shared.listen(address).await?;
+        Ok(Self { address, shared, accepting: tokio::spawn(accepting) })
     }
 
     /// Returns the address that the listener is bound to.
@@ -98,7 +133,7 @@ impl ClientListener {
     /// # Errors
     /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to the group `u32::MAX`.
     pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
-        let Port { cluster, node: id, .. } = &*self.port;
+        let Shared { cluster, node: id, .. } = &*self.shared;
         if (node.cluster(), node.id()) != (cluster, *id) {
             let (other, of) = (node.id(), node.cluster());
             let reason = format!(
@@ -110,13 +145,13 @@ impl ClientListener {
             let reason = format!("to clients the number {NO_GROUP} means no group; give this group another");
             return Err(Error::Refused { reason });
         }
-        self.port.serve_group(node);
+        self.shared.serve_group(node);
         Ok(())
     }
 
     /// Stops serving `group`: closes its connections, refuses new connections, and drops its node. Returns whether the group was served.
     pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
-        let removed = lock(&self.port.served).remove(&group.into());
+        let removed = lock(&self.shared.served).remove(&group.into());
         removed.inspect(|service| service.close()).is_some()
     }
 }
@@ -133,14 +168,15 @@ impl fmt::Debug for ClientListener {
     }
 }
 
-impl Port {
+impl Shared {
     fn new(
-        (cluster, node): (ClusterName, NodeId),
-        options: ClientListenerConfig,
+        cluster: ClusterName,
+        node: NodeId,
+        config: ClientListenerConfig,
         access: ClientAccess,
         host: Option<Arc<dyn AnyHost>>,
     ) -> Arc<Self> {
-        let (clients, limits) = (Arc::default(), Arc::new(Limits::new(options)));
+        let (clients, limits) = (Arc::default(), Arc::new(Limits::new(config)));
         Arc::new(Self { cluster, node, access, clients, limits, served: Mutex::default(), host })
     }
 
@@ -157,14 +193,14 @@ impl Port {
                 "clients need neither secret nor certificate at {address}: any host that reaches it can write; set one with `ClientAccess`"
             );
         }
-        let port = self.clone();
-        let serve = move |stream, is_admitted| port.clone().serve(stream, is_admitted);
-        Ok((address, Box::pin(accept(listener, self.limits.options.connections_max, serve))))
+        let shared = self.clone();
+        let serve = move |stream, is_admitted| shared.clone().serve(stream, is_admitted);
+        Ok((address, Box::pin(accept(listener, self.limits.config.connections_max, serve))))
     }
 
     fn serve_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) {
         let (group, service) =
-            (node.group(), Arc::new(Server::new(node, self.host.clone(), self.limits.clone())));
+            (node.group(), Arc::new(GroupService::new(node, self.host.clone(), self.limits.clone())));
         let replaced = lock(&self.served).insert(group, service);
         replaced.inspect(|service| service.close());
     }
@@ -182,20 +218,20 @@ impl Port {
     async fn serve(self: Arc<Self>, stream: TcpStream, is_admitted: Arc<AtomicBool>) {
         let _ = stream.set_nodelay(true);
         enable_keepalive(&stream);
-        let options = &self.limits.options;
+        let config = &self.limits.config;
         let take = |group| {
             let service = self.service(group)?;
-            let permit = ClientPermit::take(&self.clients, options.connections_max).ok_or(FULL)?;
+            let permit = ClientPermit::take(&self.clients, config.connections_max).ok_or(FULL)?;
             is_admitted.store(true, Relaxed);
             Ok((service, permit))
         };
-        let greeting = async {
+        let handshake = async {
             let mut socket = self.access.secure(stream).await?;
-            let admitted = admit(&mut socket, self.cluster.as_str(), &self.access, take).await?;
+            let admitted = server_handshake(&mut socket, self.cluster.as_str(), &self.access, take).await?;
             io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
         };
         let Ok(Ok(Some(((permission, (service, _permit)), socket)))) =
-            timeout(options.frame_max, greeting).await
+            timeout(config.frame_max, handshake).await
         else {
             return;
         };
@@ -207,10 +243,10 @@ impl Port {
 
     /// Serves a connection to `NO_GROUP`, which can only list the groups. Every permission allows that.
     async fn list_groups(&self, mut socket: Socket) -> Option<()> {
-        let Limits { options, answers, .. } = &*self.limits;
+        let Limits { config, answers, .. } = &*self.limits;
         loop {
             let contents =
-                timeout(options.idle_max, read_frame(&mut socket, OVERHEAD_BYTES)).await.ok()?.ok()?;
+                timeout(config.idle_max, read_frame(&mut socket, OVERHEAD_BYTES)).await.ok()?.ok()?;
             let (number, call) = wire::decode_call(contents).ok()?;
             let reply = match call {
                 Call::Admin(AdminCall::Groups) => Ok(Reply::Query(groups::encode(&self.groups()))),
@@ -218,8 +254,8 @@ impl Port {
                     reason: format!("no group has the number {NO_GROUP}; name another"),
                 }),
             };
-            let (frame, _share) = outgoing(number, true, ((None, reply), None), "", answers);
-            timeout(options.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;
+            let (frame, _share) = outgoing(number, true, (None, reply), None, "", answers);
+            timeout(config.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;
         }
     }
 

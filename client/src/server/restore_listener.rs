@@ -22,21 +22,22 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::accept::accept;
-use crate::access::{ClientAccess, Permission};
-use crate::admin::backup::SIGN_EVERY;
-use crate::admin::call::AdminCall;
-use crate::connection::{read_frame, write_flushed};
-use crate::endpoint::Reply;
-use crate::greeting::admit;
-use crate::keepalive::enable_keepalive;
-use crate::wire::{self, Call, OVERHEAD_BYTES, PIECE_BYTES_MAX};
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::keepalive::enable_keepalive;
+use crate::protocol::message::Reply;
+use crate::protocol::permission::Permission;
+use crate::protocol::stream::{read_frame, write_flushed};
+use crate::protocol::wire::HEARTBEAT_INTERVAL;
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
+use crate::server::accept::accept;
+use crate::server::access::ClientAccess;
+use crate::server::handshake::server_handshake;
 
 /// Timeout of the handshake, of reading the first call, and of writing a reply.
-const STEP_MAX: Duration = Duration::from_secs(10);
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle timeout of an upload. Generous, because the sender's disk may be slow, and TCP keepalive detects a dead machine earlier.
-const SILENCE_MAX: Duration = Duration::from_secs(600);
-const WAITS: &str = "this node waits for the backup with which it begins; send one with `quorate restore FILE`, or start it without a restore";
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const AWAITING_BACKUP: &str = "this node waits for the backup with which it begins; send one with `quorate restore FILE`, or start it without a restore";
 
 /// A listener that receives the backup from which a new cluster is bootstrapped. An operator sends the backup with `quorate restore FILE` or
 /// [`AdminClient::restore`](crate::AdminClient::restore). Only the service can decode its state, so the service opens this listener instead
@@ -62,7 +63,7 @@ pub struct RestoreListener {
     address: SocketAddr,
     /// The name of the new cluster.
     cluster: ClusterName,
-    uploads: mpsc::Receiver<(Upload, Turn)>,
+    uploads: mpsc::Receiver<(Upload, UploadLock)>,
     accepting: JoinHandle<()>,
 }
 
@@ -81,9 +82,9 @@ impl AsyncRead for BackupUpload {
         cx: &mut Context<'_>,
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (room, before) = (bytes.remaining(), bytes.filled().len());
+        let (capacity, before) = (bytes.remaining(), bytes.filled().len());
         let read = Pin::new(&mut self.from).poll_read(cx, bytes);
-        let has_ended = matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && room > 0;
+        let has_ended = matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && capacity > 0;
         if has_ended && !self.is_complete.load(Acquire) {
             // Without the end marker the operator is told that the restore failed. So the restore must fail, even if no byte is missing.
             let problem = "the connection to the operator broke before the end";
@@ -94,7 +95,7 @@ impl AsyncRead for BackupUpload {
 }
 
 /// The lock that allows only 1 upload at a time.
-type Turn = OwnedMutexGuard<()>;
+type UploadLock = OwnedMutexGuard<()>;
 
 /// An admin connection on which a backup is about to be uploaded.
 struct Upload {
@@ -120,17 +121,18 @@ impl RestoreListener {
             );
         }
         let (found, uploads) = mpsc::channel(1);
-        let (shared, turns) = (Arc::new((cluster.clone(), access)), Arc::<Mutex<()>>::default());
-        let greet = move |stream, is_admitted: Arc<AtomicBool>| {
-            let (shared, turns, found) = (shared.clone(), turns.clone(), found.clone());
+        let (shared, upload_lock) = (Arc::new((cluster.clone(), access)), Arc::<Mutex<()>>::default());
+        let run_handshake = move |stream, is_admitted: Arc<AtomicBool>| {
+            let (shared, upload_lock, found) = (shared.clone(), upload_lock.clone(), found.clone());
             async move {
-                if let Some(mut upload) = greet(stream, &shared.0, &shared.1, &is_admitted).await {
-                    let turn = alive_during(turns.lock_owned(), &mut upload.writer, upload.number).await;
-                    let _ = found.send((upload, turn)).await;
+                if let Some(mut upload) = run_handshake(stream, &shared.0, &shared.1, &is_admitted).await {
+                    let lock =
+                        with_heartbeats(upload_lock.lock_owned(), &mut upload.writer, upload.number).await;
+                    let _ = found.send((upload, lock)).await;
                 }
             }
         };
-        Ok(Self { address, cluster, uploads, accepting: tokio::spawn(accept(listener, 0, greet)) })
+        Ok(Self { address, cluster, uploads, accepting: tokio::spawn(accept(listener, 0, run_handshake)) })
     }
 
     /// Returns the address that the listener is bound to.
@@ -164,14 +166,14 @@ impl RestoreListener {
         mut restore: impl AsyncFnMut(BackupUpload) -> Result<T, BackupError>,
     ) -> T {
         loop {
-            let Some((mut upload, _turn)) = self.uploads.recv().await else {
+            let Some((mut upload, _lock)) = self.uploads.recv().await else {
                 // The accept task ends only when the runtime shuts down.
                 return std::future::pending().await;
             };
             if !upload.answer(Ok(Bytes::new())).await {
                 continue;
             }
-            let (to, from) = duplex(PIECE_BYTES_MAX);
+            let (to, from) = duplex(CHUNK_BYTES_MAX);
             let is_complete = Arc::<AtomicBool>::default();
             let backup = BackupUpload { from, is_complete: is_complete.clone() };
             let restored = {
@@ -183,7 +185,7 @@ impl RestoreListener {
                         Either::Right(((), restoring)) => restoring.await,
                     }
                 };
-                alive_during(restoring, writer, *number).await
+                with_heartbeats(restoring, writer, *number).await
             };
             match restored {
                 Ok(restored) => {
@@ -209,7 +211,7 @@ impl Drop for RestoreListener {
 }
 
 /// Runs the handshake and reads the first call. Returns the connection if the call starts a restore; replies to any other call.
-async fn greet(
+async fn run_handshake(
     stream: TcpStream,
     cluster: &ClusterName,
     access: &ClientAccess,
@@ -217,15 +219,16 @@ async fn greet(
 ) -> Option<Upload> {
     let _ = stream.set_nodelay(true);
     enable_keepalive(&stream);
-    let greeting = async {
+    let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
-        let only_0 = |group| if group == GroupId::ZERO { Ok(()) } else { Err(WAITS.to_owned()) };
-        let (permission, ()) = admit(&mut socket, cluster.as_str(), access, only_0).await.ok()??;
+        let only_0 = |group| if group == GroupId::ZERO { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) };
+        let (permission, ()) =
+            server_handshake(&mut socket, cluster.as_str(), access, only_0).await.ok()??;
         Some((permission, socket))
     };
-    let (permission, socket) = timeout(STEP_MAX, greeting).await.ok()??;
+    let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;
     let (mut reader, writer) = socket.into_split();
-    let first = timeout(STEP_MAX, read_frame(&mut reader, PIECE_BYTES_MAX + OVERHEAD_BYTES)).await;
+    let first = timeout(IO_TIMEOUT, read_frame(&mut reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES)).await;
     let (number, call) = wire::decode_call(first.ok()?.ok()?).ok()?;
     let upload = Upload { number, reader, writer };
     let refused = |reason| Err(Error::Refused { reason });
@@ -240,7 +243,7 @@ async fn greet(
             return Some(upload);
         }
         Call::Admin(AdminCall::AwaitsBackup) => Ok(Bytes::from_static(&[1])),
-        _ => refused(WAITS.to_owned()),
+        _ => refused(AWAITING_BACKUP.to_owned()),
     };
     upload.end(answer).await;
     None
@@ -251,13 +254,13 @@ impl Upload {
     async fn answer(&mut self, outcome: Result<Bytes, Error>) -> bool {
         let answered = (None, outcome.map(Reply::Query));
         let frame = wire::encode_reply(self.number, &answered, "");
-        matches!(timeout(STEP_MAX, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
+        matches!(timeout(IO_TIMEOUT, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
     }
 
     /// Sends the final reply, and waits until the client closes the connection. Closing first with unread bytes could discard the reply.
     async fn end(mut self, outcome: Result<Bytes, Error>) {
         if self.answer(outcome).await {
-            let _ = timeout(STEP_MAX, copy(&mut self.reader, &mut sink())).await;
+            let _ = timeout(IO_TIMEOUT, copy(&mut self.reader, &mut sink())).await;
         }
     }
 }
@@ -265,24 +268,24 @@ impl Upload {
 /// Copies chunks to `to` until the empty chunk that marks the end, or until the connection ends.
 async fn receive(reader: &mut Reader, mut to: DuplexStream, is_complete: &AtomicBool) {
     loop {
-        let next = timeout(SILENCE_MAX, read_frame(reader, PIECE_BYTES_MAX + OVERHEAD_BYTES)).await;
+        let next = timeout(IDLE_TIMEOUT, read_frame(reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES)).await;
         let Ok(Ok(contents)) = next else { return };
-        match wire::decode_piece(&contents) {
-            Some(piece) if piece.is_empty() => return is_complete.store(true, Release),
-            Some(piece) if to.write_all(&piece).await.is_ok() => {}
+        match wire::decode_chunk(&contents) {
+            Some(chunk) if chunk.is_empty() => return is_complete.store(true, Release),
+            Some(chunk) if to.write_all(&chunk).await.is_ok() => {}
             _ => return,
         }
     }
 }
 
 /// Runs `work`, and meanwhile sends empty chunks as heartbeats, so that the admin client does not time out.
-async fn alive_during<T>(work: impl Future<Output = T>, writer: &mut Writer, number: u64) -> T {
+async fn with_heartbeats<T>(work: impl Future<Output = T>, writer: &mut Writer, number: u64) -> T {
     let mut work = pin!(work);
     loop {
-        if let Ok(done) = timeout(SIGN_EVERY, &mut work).await {
+        if let Ok(done) = timeout(HEARTBEAT_INTERVAL, &mut work).await {
             return done;
         }
         // Sending the reply will detect a closed connection.
-        let _ = timeout(STEP_MAX, write_flushed(writer, &wire::encode_piece(number, &[]))).await;
+        let _ = timeout(IO_TIMEOUT, write_flushed(writer, &wire::encode_chunk(number, &[]))).await;
     }
 }

@@ -17,31 +17,34 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use node::{Host, Node, SessionAnswer, Status};
 use tokio::io::AsyncReadExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::access::Permission;
-use crate::admin::backup::send_backup;
-use crate::admin::call::AdminCall;
-use crate::budget::{AnswerBudget, AnswerShare, RequestBudget, RequestShare, SMALL_BYTES_MAX};
-use crate::config::ClientListenerConfig;
-use crate::connection::write_flushed;
-use crate::endpoint::{READ_PANICKED, Reply, Request, run_query};
 use crate::panics::log_panic;
-use crate::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::message::{Reply, Request};
+use crate::protocol::permission::Permission;
+use crate::protocol::stream::write_flushed;
+use crate::protocol::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
+use crate::query::{READ_PANICKED, run_query};
+use crate::server::admin::{execute_admin_call, send_backup};
+use crate::server::budget::{
+    Outgoing, RequestBudget, RequestShare, Reservation, ResponseBudget, ResponseShare, SMALL_BYTES_MAX,
+};
+use crate::server::config::ClientListenerConfig;
 
 /// The configuration and the memory budgets of a listener, shared by its groups.
 pub(crate) struct Limits {
-    pub(crate) options: ClientListenerConfig,
+    pub(crate) config: ClientListenerConfig,
     requests: RequestBudget,
-    pub(crate) answers: AnswerBudget,
+    pub(crate) answers: ResponseBudget,
 }
 
 impl Limits {
-    pub(crate) fn new(options: ClientListenerConfig) -> Self {
-        let requests = RequestBudget::new(options.bytes_max);
-        Self { requests, answers: AnswerBudget::new(options.answers_bytes_max), options }
+    pub(crate) fn new(config: ClientListenerConfig) -> Self {
+        let requests = RequestBudget::new(config.bytes_max);
+        Self { requests, answers: ResponseBudget::new(config.answers_bytes_max), config }
     }
 }
 
@@ -75,7 +78,7 @@ pub(crate) trait Service: Send + Sync {
 }
 
 /// Serves the client connections of a group from its local node.
-pub(crate) struct Server<S: Queryable, D> {
+pub(crate) struct GroupService<S: Queryable, D> {
     node: Node<S, D>,
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
@@ -84,14 +87,14 @@ pub(crate) struct Server<S: Queryable, D> {
     is_closed: watch::Sender<bool>,
 }
 
-impl<S: Queryable, D> Server<S, D> {
+impl<S: Queryable, D> GroupService<S, D> {
     pub(crate) fn new(node: Node<S, D>, host: Option<Arc<dyn AnyHost>>, limits: Arc<Limits>) -> Self {
         let frame_bytes_max = node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
         Self { node, host, limits, frame_bytes_max, is_closed: watch::Sender::new(false) }
     }
 
     /// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
-    fn whole_status(&self) -> Status {
+    fn status_with_connections(&self) -> Status {
         let mut status = self.node.status();
         if let Some(host) = self.host.as_ref().filter(|_| status.connections.is_empty()) {
             status.connections = host.connections();
@@ -101,15 +104,15 @@ impl<S: Queryable, D> Server<S, D> {
     }
 }
 
-impl<S: Queryable, D: 'static> Service for Server<S, D> {
+impl<S: Queryable, D: 'static> Service for GroupService<S, D> {
     fn serve(self: Arc<Self>, socket: Socket, permission: Permission) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (reader, writer) = socket.into_split();
-            let (options, mut is_closed) = (&self.limits.options, self.is_closed.subscribe());
-            let (replies, queue) = mpsc::channel(options.requests_max.clamp(1, Semaphore::MAX_PERMITS));
+            let (config, mut is_closed) = (&self.limits.config, self.is_closed.subscribe());
+            let (replies, queue) = mpsc::channel(config.requests_max.clamp(1, Semaphore::MAX_PERMITS));
             tokio::select! {
-                () = take_requests(reader, self.clone(), permission, replies) => {}
-                () = write(writer, queue, options) => {}
+                () = read_requests(reader, self.clone(), permission, replies) => {}
+                () = write(writer, queue, config) => {}
                 _ = is_closed.wait_for(|is_closed| *is_closed) => {}
             }
         })
@@ -124,46 +127,34 @@ impl<S: Queryable, D: 'static> Service for Server<S, D> {
     }
 }
 
-/// A frame to send, and the reservation that is held until the frame is written.
-pub(crate) type Outgoing = (Bytes, Held);
-
-/// A reservation that an outgoing frame holds until the frame is written.
-#[allow(dead_code, reason = "dropping it releases it")]
-pub(crate) enum Held {
-    Nothing,
-    /// A response's share of the response budget.
-    Answer(AnswerShare),
-    /// A slot in the bounded queue of a backup's unsent chunks.
-    Piece(OwnedSemaphorePermit),
-}
-
 /// Reads requests and spawns a task for each, up to `requests_max` at a time, until the connection ends.
-async fn take_requests<S: Queryable, D: 'static>(
+async fn read_requests<S: Queryable, D: 'static>(
     mut reader: Reader,
-    server: Arc<Server<S, D>>,
+    server: Arc<GroupService<S, D>>,
     permission: Permission,
     replies: mpsc::Sender<Outgoing>,
 ) {
-    let mut under_way = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     loop {
-        while under_way.len() >= server.limits.options.requests_max.max(1) {
-            under_way.join_next().await;
+        while in_flight.len() >= server.limits.config.requests_max.max(1) {
+            in_flight.join_next().await;
         }
-        let Some((contents, share)) = next_frame(&mut reader, &server, &mut under_way).await else { break };
+        let Some((contents, share)) = next_frame(&mut reader, &server, &mut in_flight).await else { break };
         let Ok((number, call)) = wire::decode_call(contents) else { break };
         let (server, replies) = (server.clone(), replies.clone());
-        under_way.spawn(async move {
-            let only_reads = needed(&call) == Permission::Read;
+        in_flight.spawn(async move {
+            let is_read_only = required_permission(&call) == Permission::Read;
             let serving = async {
-                let (answered, counted) = answered(&server, (number, call), permission, &replies).await;
+                let (answered, reserved) = answered(&server, number, call, permission, &replies).await;
                 // Released now, because a client that does not read must not delay the requests of others.
                 drop(share);
-                let unled = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
-                let reason = if unled { server.node.status().why_no_leader() } else { None };
+                let no_leader = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
+                let reason = if no_leader { server.node.status().why_no_leader() } else { None };
                 outgoing(
                     number,
-                    only_reads,
-                    (answered, counted),
+                    is_read_only,
+                    answered,
+                    reserved,
                     &reason.unwrap_or_default(),
                     &server.limits.answers,
                 )
@@ -171,7 +162,7 @@ async fn take_requests<S: Queryable, D: 'static>(
             // Application code runs in here, such as the query decoder.
             let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
                 log_panic(&format!("a client's request to node {}", server.node.id()), &*panic);
-                after_panic(number, only_reads)
+                after_panic(number, is_read_only)
             });
             // The client may have disconnected.
             let _ = replies.send(reply).await;
@@ -180,17 +171,17 @@ async fn take_requests<S: Queryable, D: 'static>(
 }
 
 /// Returns the reply to a request whose handler panicked. The node may have received a write before the panic.
-fn after_panic(number: u64, only_reads: bool) -> Outgoing {
-    let error = if only_reads {
+fn after_panic(number: u64, is_read_only: bool) -> Outgoing {
+    let error = if is_read_only {
         Error::Refused { reason: READ_PANICKED.to_owned() }
     } else {
         Error::OutcomeUnknown { reason: "the request panicked" }
     };
-    (wire::encode_reply(number, &(None, Err(error)), ""), Held::Nothing)
+    (wire::encode_reply(number, &(None, Err(error)), ""), Reservation::Nothing)
 }
 
 /// Returns the permission that `call` requires.
-const fn needed(call: &Call) -> Permission {
+const fn required_permission(call: &Call) -> Permission {
     match call {
         Call::Request(Request::Query { .. }) => Permission::Read,
         Call::Request(Request::Session { .. }) => Permission::Write,
@@ -200,23 +191,24 @@ const fn needed(call: &Call) -> Permission {
 
 /// Authorizes and executes a call. Returns the reply, and its share of the response budget if already reserved.
 async fn answered<S: Queryable, D>(
-    server: &Server<S, D>,
-    (number, call): (u64, Call),
+    server: &GroupService<S, D>,
+    number: u64,
+    call: Call,
     permission: Permission,
     replies: &mpsc::Sender<Outgoing>,
-) -> (Answered, Option<AnswerShare>) {
-    let (needed, mut counted) = (needed(&call), None);
+) -> (Answered, Option<ResponseShare>) {
+    let (required_permission, mut reserved) = (required_permission(&call), None);
     let reply = match call {
-        _ if needed > permission => Err(Error::Refused {
+        _ if required_permission > permission => Err(Error::Refused {
             reason: format!(
-                "this client may {permission}, not {needed}; the member's `ClientAccess` has to allow it that"
+                "this client may {permission}, not {required_permission}; the member's `ClientAccess` has to allow it that"
             ),
         }),
         Call::Request(Request::Query { level, query }) => {
             let answers = server.limits.answers.clone();
-            let kept = run_query(&server.node, level, query, move |answer| count(answer, &answers)).await;
+            let kept = run_query(&server.node, level, query, move |answer| reserve(answer, &answers)).await;
             kept.map(|(answer, share)| {
-                counted = share;
+                reserved = share;
                 Reply::Query(answer)
             })
         }
@@ -225,24 +217,26 @@ async fn answered<S: Queryable, D>(
         }
         Call::Request(Request::Session { op, command }) => {
             let answers = server.limits.answers.clone();
-            let keep = move |answer| count_in_session(answer, &answers);
+            let keep = move |answer| reserve_in_session(answer, &answers);
             server.node.propose_in_session_with(op, command, keep).await.and_then(|(index, kept)| {
                 let (answer, share) = kept?;
-                counted = share;
+                reserved = share;
                 Ok(Reply::Session(index, answer))
             })
         }
         Call::Admin(AdminCall::Backup { is_local }) => {
             send_backup(&server.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
         }
-        Call::Admin(call) => call.carry_out(&server.node, || server.whole_status()).await.map(Reply::Query),
+        Call::Admin(call) => execute_admin_call(call, &server.node, || server.status_with_connections())
+            .await
+            .map(Reply::Query),
     };
-    ((server.node.known_leader(), reply), counted)
+    ((server.node.known_leader(), reply), reserved)
 }
 
 /// Reserves budget for a query result, or drops the result. Must run inside the query: the node runs all waiting queries back to back, so
 /// if the request tasks reserved budget, all results would be in memory before the first reservation.
-fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerShare>), Error> {
+fn reserve(answer: Bytes, answers: &ResponseBudget) -> Result<(Bytes, Option<ResponseShare>), Error> {
     if answer.len() > wire::ANSWER_BYTES_MAX {
         return Err(Error::TooLarge { bytes: answer.len(), bytes_max: wire::ANSWER_BYTES_MAX });
     }
@@ -255,12 +249,12 @@ fn count(answer: Bytes, answers: &AnswerBudget) -> Result<(Bytes, Option<AnswerS
 
 /// Reserves budget for a command's response as the command is applied, because the node applies all commands of an entry back to back.
 /// A dropped response stays cached in the session.
-fn count_in_session(
+fn reserve_in_session(
     answer: SessionAnswer,
-    answers: &AnswerBudget,
-) -> Result<(SessionAnswer, Option<AnswerShare>), Error> {
+    answers: &ResponseBudget,
+) -> Result<(SessionAnswer, Option<ResponseShare>), Error> {
     let SessionAnswer::Answered(answer) = answer else { return Ok((answer, None)) };
-    match count(answer, answers) {
+    match reserve(answer, answers) {
         Ok((answer, share)) => Ok((SessionAnswer::Answered(answer), share)),
         Err(Error::TooLarge { .. }) => Ok((SessionAnswer::CarriedOut, None)),
         Err(_) => Err(Error::OutcomeUnknown { reason: NOT_READ }),
@@ -274,45 +268,46 @@ const NOT_READ: &str = "there was no room for its answer, because clients have n
 /// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client retries.
 pub(crate) fn outgoing(
     number: u64,
-    only_reads: bool,
-    ((leader, reply), counted): (Answered, Option<AnswerShare>),
+    is_read_only: bool,
+    (leader, reply): Answered,
+    reserved: Option<ResponseShare>,
     reason: &str,
-    answers: &AnswerBudget,
+    answers: &ResponseBudget,
 ) -> Outgoing {
     let frame = wire::encode_reply(number, &(leader, reply), reason);
     if frame.len() <= UNCOUNTED_BYTES_MAX {
-        return (frame, Held::Nothing);
+        return (frame, Reservation::Nothing);
     }
-    if let Some(share) = counted.or_else(|| answers.share(frame.len())) {
-        return (frame, Held::Answer(share));
+    if let Some(share) = reserved.or_else(|| answers.share(frame.len())) {
+        return (frame, Reservation::Answer(share));
     }
     // A query changes nothing. A command was applied, and its session deduplicates the retry.
-    let refusal = if only_reads {
+    let refusal = if is_read_only {
         Error::Busy { bytes_max: answers.bytes_max }
     } else {
         Error::OutcomeUnknown { reason: NOT_READ }
     };
-    (wire::encode_reply(number, &(leader, Err(refusal)), ""), Held::Nothing)
+    (wire::encode_reply(number, &(leader, Err(refusal)), ""), Reservation::Nothing)
 }
 
 /// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame is invalid.
 async fn next_frame<S: Queryable, D>(
     reader: &mut Reader,
-    server: &Server<S, D>,
-    under_way: &mut JoinSet<()>,
+    server: &GroupService<S, D>,
+    in_flight: &mut JoinSet<()>,
 ) -> Option<(Bytes, RequestShare)> {
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
-        let read = timeout(server.limits.options.idle_max, &mut reading).await;
-        while under_way.try_join_next().is_some() {}
+        let read = timeout(server.limits.config.idle_max, &mut reading).await;
+        while in_flight.try_join_next().is_some() {}
         match read {
             Ok(read) => {
                 read.ok()?;
                 break;
             }
             // A client that waits for a reply is not idle.
-            Err(_) if !under_way.is_empty() => {}
+            Err(_) if !in_flight.is_empty() => {}
             Err(_) => return None,
         }
     }
@@ -321,16 +316,16 @@ async fn next_frame<S: Queryable, D>(
         return None;
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
-    within(server.limits.options.frame_max, reader.read_exact(&mut contents)).await?;
+    within(server.limits.config.frame_max, reader.read_exact(&mut contents)).await?;
     // Reserve only after the first bytes: a client that announces a large frame and sends little must not hold budget.
     let share = server.limits.requests.share(len).await?;
-    within(server.limits.options.frame_max, read_rest(reader, &mut contents, len)).await?;
+    within(server.limits.config.frame_max, read_rest(reader, &mut contents, len)).await?;
     wire::check(&contents, checksum).ok()?;
     Some((contents.into(), share))
 }
 
 /// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which frees its budget.
-const STALL_MAX: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the remainder of a request until `contents` has `len` bytes.
 async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> io::Result<()> {
@@ -338,18 +333,18 @@ async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> i
     while contents.len() < len {
         let there = contents.len();
         contents.resize(len.min(there + SMALL_BYTES_MAX), 0);
-        timeout(STALL_MAX, reader.read_exact(&mut contents[there..])).await??;
+        timeout(STALL_TIMEOUT, reader.read_exact(&mut contents[there..])).await??;
     }
     Ok(())
 }
 
 /// Writes queued frames until the queue closes or a write fails or times out.
-async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, options: &ClientListenerConfig) {
+async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, config: &ClientListenerConfig) {
     let mut is_for_backup = false;
     while let Some((frame, held)) = queue.recv().await {
         // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets the longer timeout.
-        is_for_backup |= matches!(held, Held::Piece(_));
-        let max = if is_for_backup { options.idle_max } else { options.frame_max };
+        is_for_backup |= matches!(held, Reservation::Chunk(_));
+        let max = if is_for_backup { config.idle_max } else { config.frame_max };
         if within(max, write_flushed(&mut writer, &frame)).await.is_none() {
             break;
         }

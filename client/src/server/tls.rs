@@ -14,9 +14,9 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use crate::access::Permission;
-use crate::client_tls::PROTOCOL;
-use crate::reloadable::{Reloadable, Sources};
+use crate::protocol::permission::Permission;
+use crate::protocol::reloadable::{Reloadable, Sources};
+use crate::protocol::wire::PROTOCOL;
 
 /// TLS 1.3 settings of a [`ClientListener`](crate::ClientListener). The certificate must name the host that clients dial. Clients without TLS
 /// are refused.

@@ -1,16 +1,22 @@
 //! Tests of backups and restores whose peer hangs or disconnects.
 
+use std::sync::Arc;
+
 use credentials::Socket;
 use node::BackupError;
 use tokio::join;
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
 use super::*;
-use crate::access::{ClientAccess, Permission};
-use crate::greeting::admit;
-use crate::keepalive::enable_keepalive;
-use crate::restore_listener::RestoreListener;
+use crate::protocol::keepalive::enable_keepalive;
+use crate::protocol::permission::Permission;
+use crate::protocol::wire::HEARTBEAT_INTERVAL;
+use crate::server::access::ClientAccess;
+use crate::server::admin::send_chunks;
+use crate::server::budget::Outgoing;
+use crate::server::handshake::server_handshake;
+use crate::server::restore_listener::RestoreListener;
 
 const ANY: &str = "127.0.0.1:0";
 
@@ -23,18 +29,18 @@ fn answer(outcome: Result<(), Error>) -> Bytes {
 }
 
 /// Accepts an admin client and completes the handshake.
-async fn greeted(member: &TcpListener) -> Socket {
+async fn accept_admin(member: &TcpListener) -> Socket {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
     let mut socket = Socket::Plain(stream);
-    admit(&mut socket, "trees", &operators(), |_| Ok(())).await.unwrap().unwrap();
+    server_handshake(&mut socket, "trees", &operators(), |_| Ok(())).await.unwrap().unwrap();
     socket
 }
 
 /// Accepts an admin client, completes the handshake, and reads its first call.
-async fn called(member: &TcpListener) -> Socket {
-    let mut socket = greeted(member).await;
-    read_frame(&mut socket, PIECE_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+async fn accept_call(member: &TcpListener) -> Socket {
+    let mut socket = accept_admin(member).await;
+    read_frame(&mut socket, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
     socket
 }
 
@@ -44,11 +50,11 @@ async fn called(member: &TcpListener) -> Socket {
 async fn backup_connection_has_keepalive_but_no_user_timeout() {
     let member = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [member.local_addr().unwrap().to_string()], None);
-    let (dialled, accepted) = join!(admin.members[0].1.dial(), greeted(&member));
+    let (dialled, accepted) = join!(admin.members[0].1.dial(), accept_admin(&member));
     for socket in [dialled.unwrap(), accepted] {
-        let options = socket2::SockRef::from(socket.tcp());
-        assert!(options.keepalive().unwrap());
-        assert_eq!(options.tcp_user_timeout().unwrap(), None);
+        let socket = socket2::SockRef::from(socket.tcp());
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_user_timeout().unwrap(), None);
     }
 }
 
@@ -66,11 +72,11 @@ async fn restore_without_end_marker_fails() {
     let sending = async {
         assert_eq!(admin.awaits_backup().await, Ok(true));
         let (address, remote) = &admin.members[0];
-        let mut exchange = Exchange::begin(address, remote, AdminCall::Restore).await.unwrap();
-        assert!(matches!(exchange.next().await, Ok(Sent::Answer((_, Ok(_))))));
+        let mut connection = BackupConnection::begin(address, remote, AdminCall::Restore).await.unwrap();
+        assert!(matches!(connection.next().await, Ok(BackupFrame::Answer((_, Ok(_))))));
         // All data arrives, but the empty chunk that marks the end does not.
-        exchange.send(&wire::encode_piece(NUMBER, b"a backup")).await.unwrap();
-        drop(exchange);
+        connection.send(&wire::encode_chunk(NUMBER, b"a backup")).await.unwrap();
+        drop(connection);
         admin.restore(&b"a backup"[..]).await.unwrap();
     };
     join!(restoring, sending);
@@ -84,10 +90,10 @@ async fn restore_disconnect_is_unknown_only_after_last_chunk() {
     let admin = AdminClient::remote("", [node.local_addr().unwrap().to_string()], None);
     for (frames, may_have_begun) in [(0, false), (2, true)] {
         let breaking = async {
-            let mut stream = called(&node).await;
+            let mut stream = accept_call(&node).await;
             stream.write_all(&answer(Ok(()))).await.unwrap();
             for _ in 0..frames {
-                read_frame(&mut stream, PIECE_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
             }
         };
         // If the node reads nothing, the backup must exceed the socket buffers.
@@ -103,13 +109,13 @@ async fn backup_hung_member_is_skipped() {
     let addresses = members.each_ref().map(|member| member.local_addr().unwrap().to_string());
     let admin = AdminClient::remote("", addresses, None);
     let answering = async {
-        let _frozen = called(&members[0]).await;
+        let _frozen = accept_call(&members[0]).await;
         // The admin client is now waiting for the first member.
         tokio::time::pause();
-        tokio::time::advance(SILENCE_MAX).await;
+        tokio::time::advance(IDLE_TIMEOUT).await;
         tokio::time::resume();
         let refusal = Err(Error::Refused { reason: "it is the second".to_owned() });
-        called(&members[1]).await.write_all(&answer(refusal)).await.unwrap();
+        accept_call(&members[1]).await.write_all(&answer(refusal)).await.unwrap();
     };
     let (refused, ()) = join!(admin.backup(Vec::new()), answering);
     assert!(refused.unwrap_err().to_string().contains("it is the second"));
@@ -120,21 +126,21 @@ async fn restore_hung_node_times_out() {
     let node = TcpListener::bind(ANY).await.unwrap();
     let admin = AdminClient::remote("", [node.local_addr().unwrap().to_string()], None);
     // The node hangs before it is ready, after a part of the backup, or after the whole backup.
-    for (is_ready, frames, words) in [
+    for (is_ready, frames, text) in [
         (false, 0, "it has sent nothing for 30 s"),
         (true, 1, "lacks a part of the backup: it hangs"),
         (true, 2, "was sent the whole backup, and has been silent for 30 s"),
     ] {
         let freezing = async {
-            let mut stream = called(&node).await;
+            let mut stream = accept_call(&node).await;
             if is_ready {
                 stream.write_all(&answer(Ok(()))).await.unwrap();
             }
             for _ in 0..frames {
-                read_frame(&mut stream, PIECE_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
             }
             tokio::time::pause();
-            tokio::time::advance(SILENCE_MAX).await;
+            tokio::time::advance(IDLE_TIMEOUT).await;
             tokio::time::resume();
             stream
         };
@@ -142,7 +148,7 @@ async fn restore_hung_node_times_out() {
         let backup = if frames == 1 { vec![0; 64 << 20] } else { vec![0; 10] };
         let (restored, _frozen) = join!(admin.restore(&*backup), freezing);
         let refused = restored.unwrap_err();
-        assert!(refused.to_string().contains(words), "{refused}");
+        assert!(refused.to_string().contains(text), "{refused}");
         assert_eq!(refused.may_have_happened(), frames == 2);
     }
 }
@@ -166,7 +172,7 @@ async fn restore_slow_node_sends_heartbeats() {
         begun.notified().await;
         for _ in 0..20 {
             tokio::time::pause();
-            tokio::time::advance(SIGN_EVERY).await;
+            tokio::time::advance(HEARTBEAT_INTERVAL).await;
             tokio::time::resume();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -183,17 +189,17 @@ async fn restore_slow_node_sends_heartbeats() {
 #[tokio::test(start_paused = true)]
 async fn backup_slow_snapshot_sends_heartbeats() {
     let ((mut snapshot, from), (replies, mut sent)) = (duplex(10), mpsc::channel(1));
-    let piece = async |sent: &mut mpsc::Receiver<Outgoing>| {
+    let chunk = async |sent: &mut mpsc::Receiver<Outgoing>| {
         let (frame, _) = sent.recv().await.unwrap();
-        wire::decode_piece(&frame.slice(wire::HEADER_BYTES..)).unwrap()
+        wire::decode_chunk(&frame.slice(wire::HEADER_BYTES..)).unwrap()
     };
     let reading = async {
         let begun = tokio::time::Instant::now();
-        assert_eq!([piece(&mut sent).await, piece(&mut sent).await], ["", ""]);
-        assert!(begun.elapsed() < SILENCE_MAX);
+        assert_eq!([chunk(&mut sent).await, chunk(&mut sent).await], ["", ""]);
+        assert!(begun.elapsed() < IDLE_TIMEOUT);
         snapshot.write_all(b"state").await.unwrap();
-        assert_eq!(piece(&mut sent).await, "state");
+        assert_eq!(chunk(&mut sent).await, "state");
         drop(snapshot);
     };
-    join!(send_pieces(from, NUMBER, &replies), reading);
+    join!(send_chunks(from, NUMBER, &replies), reading);
 }

@@ -1,7 +1,7 @@
 //! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong certificates.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/authority.rs"]
+#[path = "../../../../tests/authority.rs"]
 mod authority;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,10 +10,12 @@ use tokio::net::TcpListener;
 
 use self::authority::Authority;
 use super::*;
-use crate::access::{ClientAccess, Permission};
-use crate::client_credentials::ClientCredentials;
-use crate::greeting::{admit, introduce};
-use crate::listener_tls::ListenerTls;
+use crate::client::credentials::ClientCredentials;
+use crate::client::handshake::client_handshake;
+use crate::protocol::permission::Permission;
+use crate::server::access::ClientAccess;
+use crate::server::handshake::server_handshake;
+use crate::server::tls::ListenerTls;
 
 fn listener_tls(authority: &Authority, names: &[&str]) -> ListenerTls {
     let [certificate, key] = authority.issue(names);
@@ -25,7 +27,7 @@ fn client_tls(authority: &Authority) -> ClientTls {
 }
 
 /// Runs a handshake in which the client dials `host`. Returns the client's result and the permission that the member grants.
-async fn greet_at(
+async fn handshake_at(
     host: &str,
     access: &ClientAccess,
     credentials: &ClientCredentials,
@@ -35,27 +37,27 @@ async fn greet_at(
     let calling = async {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut socket = credentials.secure(stream, &format!("{host}:6400").parse().unwrap()).await?;
-        introduce(&mut socket, ("orchard", consensus_api::GroupId::ZERO), credentials).await
+        client_handshake(&mut socket, "orchard", consensus_api::GroupId::ZERO, credentials).await
     };
     let answering = async {
         let mut socket = access.secure(listener.accept().await.unwrap().0).await.ok()?;
-        let admitted = admit(&mut socket, "orchard", access, |_| Ok(())).await.ok()??;
+        let admitted = server_handshake(&mut socket, "orchard", access, |_| Ok(())).await.ok()??;
         Some(admitted.0)
     };
     join!(calling, answering)
 }
 
-async fn greet(
+async fn run_handshake(
     access: &ClientAccess,
     credentials: impl Into<ClientCredentials>,
 ) -> (Result<(), String>, Option<Permission>) {
-    greet_at("127.0.0.1", access, &credentials.into()).await
+    handshake_at("127.0.0.1", access, &credentials.into()).await
 }
 
-fn reports((told, admitted): (Result<(), String>, Option<Permission>), words: &str) {
-    let told = told.unwrap_err();
-    assert!(told.contains(words), "{told:?} lacks {words:?}");
-    assert_eq!(admitted, None, "{told}");
+fn assert_refused((outcome, admitted): (Result<(), String>, Option<Permission>), text: &str) {
+    let outcome = outcome.unwrap_err();
+    assert!(outcome.contains(text), "{outcome:?} lacks {text:?}");
+    assert_eq!(admitted, None, "{outcome}");
 }
 
 const WRITES: (Result<(), String>, Option<Permission>) = (Ok(()), Some(Permission::Write));
@@ -66,17 +68,17 @@ async fn member_certificate_must_name_dialled_host() {
     let access = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1", "node-1.example"]));
     let credentials = ClientCredentials::from(client_tls(&ours));
     for host in ["127.0.0.1", "node-1.example"] {
-        assert_eq!(greet_at(host, &access, &credentials).await, WRITES, "{host}");
+        assert_eq!(handshake_at(host, &access, &credentials).await, WRITES, "{host}");
     }
     for host in ["127.0.0.2", "node-2.example"] {
-        reports(greet_at(host, &access, &credentials).await, "is only valid for");
+        assert_refused(handshake_at(host, &access, &credentials).await, "is only valid for");
     }
     let named = client_tls(&ours).server_name("node-1.example").unwrap().into();
-    assert_eq!(greet_at("node-2.example", &access, &named).await, WRITES);
+    assert_eq!(handshake_at("node-2.example", &access, &named).await, WRITES);
     let wrongly_named = client_tls(&ours).server_name("node-2.example").unwrap();
-    reports(greet(&access, wrongly_named).await, "dial one of these names");
-    reports(
-        greet(&access, client_tls(&Authority::default())).await,
+    assert_refused(run_handshake(&access, wrongly_named).await, "dial one of these names");
+    assert_refused(
+        run_handshake(&access, client_tls(&Authority::default())).await,
         "another authority has signed its certificate",
     );
     assert!(client_tls(&ours).server_name("a b").unwrap_err().to_string().contains("is no host name"));
@@ -86,10 +88,13 @@ async fn member_certificate_must_name_dialled_host() {
 async fn tls_on_one_side_only_fails_with_reason() {
     let ours = Authority::default();
     let demanding = ClientAccess::default().tls(listener_tls(&ours, &["127.0.0.1"]));
-    for without in [ClientCredentials::default(), ClientCredentials::default().of_operator()] {
-        reports(greet(&demanding, without).await, "it demands TLS; give the client the certificate");
+    for without in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
+        assert_refused(
+            run_handshake(&demanding, without).await,
+            "it demands TLS; give the client the certificate",
+        );
     }
-    reports(greet(&ClientAccess::default(), client_tls(&ours)).await, "connect without TLS");
+    assert_refused(run_handshake(&ClientAccess::default(), client_tls(&ours)).await, "connect without TLS");
 }
 
 #[tokio::test]
@@ -106,29 +111,29 @@ async fn certificates_and_secrets_grant_permissions() {
         client_tls(&ours).certificate_pem(&certificate, &key).unwrap()
     };
     let may = |permission| (Ok(()), Some(permission));
-    assert_eq!(greet(&access, presenting(&operators)).await, may(Permission::Administer));
-    assert_eq!(greet(&access, presenting(&ours)).await, may(Permission::Read));
-    reports(greet(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
-    reports(
-        greet(&access, presenting(&Authority::default())).await,
+    assert_eq!(run_handshake(&access, presenting(&operators)).await, may(Permission::Administer));
+    assert_eq!(run_handshake(&access, presenting(&ours)).await, may(Permission::Read));
+    assert_refused(run_handshake(&access, client_tls(&ours)).await, "it asks for a secret or a certificate");
+    assert_refused(
+        run_handshake(&access, presenting(&Authority::default())).await,
         "it does not accept the client's certificate",
     );
     // With a certificate and a secret, the higher permission applies.
     let access = access.secret(Permission::Write, secret(1));
     let both = |authority: &Authority| ClientCredentials::from(presenting(authority)).secret(secret(1));
-    assert_eq!(greet(&access, both(&ours)).await, may(Permission::Write));
-    assert_eq!(greet(&access, both(&operators)).await, may(Permission::Administer));
+    assert_eq!(run_handshake(&access, both(&ours)).await, may(Permission::Write));
+    assert_eq!(run_handshake(&access, both(&operators)).await, may(Permission::Administer));
     let with_secret = |byte| ClientCredentials::from(client_tls(&ours)).secret(secret(byte));
-    assert_eq!(greet(&access, with_secret(1)).await, may(Permission::Write));
-    reports(greet(&access, with_secret(2)).await, "secret is none that this member knows");
+    assert_eq!(run_handshake(&access, with_secret(1)).await, may(Permission::Write));
+    assert_refused(run_handshake(&access, with_secret(2)).await, "secret is none that this member knows");
 }
 
 #[tokio::test]
 async fn reloaded_certificates_apply_to_new_connections() {
     let (old, new) = (Authority::default(), Authority::default());
-    let folder = std::env::temp_dir().join(format!("quorate-client-tls-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let [certificate, key, ca] = ["node.pem", "node-key.pem", "ca.pem"].map(|name| folder.join(name));
+    let directory = std::env::temp_dir().join(format!("quorate-client-tls-{}", std::process::id()));
+    std::fs::create_dir_all(&directory).unwrap();
+    let [certificate, key, ca] = ["node.pem", "node-key.pem", "ca.pem"].map(|name| directory.join(name));
     let save = |authority: &Authority| {
         let [certificate_pem, key_pem] = authority.issue(&["127.0.0.1"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
@@ -139,26 +144,29 @@ async fn reloaded_certificates_apply_to_new_connections() {
     let (listener, client) =
         (ListenerTls::from_files(&certificate, &key).unwrap(), ClientTls::from_file(&ca).unwrap());
     let access = ClientAccess::default().tls(listener.clone());
-    assert_eq!(greet(&access, client.clone()).await, WRITES);
+    assert_eq!(run_handshake(&access, client.clone()).await, WRITES);
     save(&new);
     listener.reload().unwrap();
-    reports(greet(&access, client.clone()).await, "another authority has signed its certificate");
+    assert_refused(
+        run_handshake(&access, client.clone()).await,
+        "another authority has signed its certificate",
+    );
     client.reload().unwrap();
-    assert_eq!(greet(&access, client.clone()).await, WRITES);
-    std::fs::remove_dir_all(&folder).unwrap();
+    assert_eq!(run_handshake(&access, client.clone()).await, WRITES);
+    std::fs::remove_dir_all(&directory).unwrap();
     let unread = listener.reload().unwrap_err().to_string();
     assert!(unread.contains("correct its path or its rights"), "{unread}");
-    assert_eq!(greet(&access, client.clone()).await, WRITES, "nothing changes then");
+    assert_eq!(run_handshake(&access, client.clone()).await, WRITES, "nothing changes then");
     let [certificate, key] = old.issue(&["127.0.0.1"]);
     listener.replace(&certificate, &key).unwrap();
-    reports(greet(&access, client).await, "another authority has signed its certificate");
+    assert_refused(run_handshake(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
 async fn reload_on_clone_updates_derived_settings() {
     let (ours, operators) = (Authority::default(), Authority::default());
-    let folder = tempfile::tempdir().unwrap();
-    let [certificate, key] = ["client.pem", "client-key.pem"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] = ["client.pem", "client-key.pem"].map(|name| directory.path().join(name));
     let save = |authority: &Authority| {
         let [certificate_pem, key_pem] = authority.issue(&["somebody"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
@@ -170,13 +178,16 @@ async fn reload_on_clone_updates_derived_settings() {
     save(&ours);
     let kept_client = client_tls(&ours);
     let client = kept_client.clone().certificate(&certificate, &key).unwrap();
-    reports(greet(&access, client.clone()).await, "it does not accept the client's certificate");
+    assert_refused(
+        run_handshake(&access, client.clone()).await,
+        "it does not accept the client's certificate",
+    );
     save(&operators);
     kept_client.reload().unwrap();
-    assert_eq!(greet(&access, client.clone()).await, (Ok(()), Some(Permission::Administer)));
+    assert_eq!(run_handshake(&access, client.clone()).await, (Ok(()), Some(Permission::Administer)));
     let [certificate, key] = Authority::default().issue(&["127.0.0.1"]);
     kept.replace(&certificate, &key).unwrap();
-    reports(greet(&access, client).await, "another authority has signed its certificate");
+    assert_refused(run_handshake(&access, client).await, "another authority has signed its certificate");
 }
 
 #[tokio::test]
@@ -189,9 +200,9 @@ async fn addition_to_clone_does_not_affect_other_clones() {
     let client = client_tls(&ours);
     let [certificate, key] = operators.issue(&["somebody"]);
     let operator = client.clone().certificate_pem(&certificate, &key).unwrap();
-    assert_eq!(greet(&closed, operator.clone()).await, (Ok(()), Some(Permission::Administer)));
-    reports(greet(&closed, client.clone()).await, "it asks for a secret or a certificate");
-    assert_eq!([greet(&open, operator).await, greet(&open, client).await], [WRITES, WRITES]);
+    assert_eq!(run_handshake(&closed, operator.clone()).await, (Ok(()), Some(Permission::Administer)));
+    assert_refused(run_handshake(&closed, client.clone()).await, "it asks for a secret or a certificate");
+    assert_eq!([run_handshake(&open, operator).await, run_handshake(&open, client).await], [WRITES, WRITES]);
 }
 
 #[tokio::test]
@@ -214,8 +225,8 @@ async fn custom_listeners_can_use_tls() {
     assert_eq!(join!(calling, answering).0.unwrap(), 8);
 
     let calling = async { client.connect(dial().await, &address.into()).await.map(drop) };
-    let (told, refused) = join!(calling, async { tls.clone().accept_http(accept().await).await.is_err() });
-    assert!(refused && told.unwrap_err().to_string().contains("it uses TLS for something else"));
+    let (outcome, refused) = join!(calling, async { tls.clone().accept_http(accept().await).await.is_err() });
+    assert!(refused && outcome.unwrap_err().to_string().contains("it uses TLS for something else"));
 }
 
 #[tokio::test]

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 use super::*;
 
 /// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after `pause`. Returns the received text.
-async fn received_after_a_pause(first: Held, pause: Duration) -> String {
-    let (options, (replies, queue)) = (ClientListenerConfig::default(), mpsc::channel(2));
+async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
+    let (config, (replies, queue)) = (ClientListenerConfig::default(), mpsc::channel(2));
     replies.send((Bytes::from_static(b"first,"), first)).await.unwrap();
-    replies.send((Bytes::from_static(b"answer"), Held::Nothing)).await.unwrap();
+    replies.send((Bytes::from_static(b"answer"), Reservation::Nothing)).await.unwrap();
     drop(replies);
     let (to, mut from) = duplex(b"first,".len());
     let reading = async {
@@ -19,22 +19,22 @@ async fn received_after_a_pause(first: Held, pause: Duration) -> String {
         from.read_to_string(&mut received).await.unwrap();
         received
     };
-    join!(write(Box::new(to), queue, &options), reading).1
+    join!(write(Box::new(to), queue, &config), reading).1
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_backup_reader_still_gets_final_reply() {
     let pause = ClientListenerConfig::default().frame_max * 2;
     let permit = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
-    assert_eq!(received_after_a_pause(Held::Piece(permit), pause).await, "first,answer");
-    assert_eq!(received_after_a_pause(Held::Nothing, pause).await, "first,");
+    assert_eq!(received_after_a_pause(Reservation::Chunk(permit), pause).await, "first,answer");
+    assert_eq!(received_after_a_pause(Reservation::Nothing, pause).await, "first,");
 }
 
 #[test]
 fn panicked_write_has_unknown_outcome() {
-    for only_reads in [false, true] {
-        let (frame, _) = after_panic(7, only_reads);
+    for is_read_only in [false, true] {
+        let (frame, _) = after_panic(7, is_read_only);
         let (number, (_, reply), _) = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();
-        assert_eq!((number, reply.unwrap_err().may_have_happened()), (7, !only_reads));
+        assert_eq!((number, reply.unwrap_err().may_have_happened()), (7, !is_read_only));
     }
 }

@@ -1,0 +1,102 @@
+//! The client side of the handshake. [`wire`](crate::protocol::wire) specifies the bytes.
+
+use std::io;
+
+use consensus_api::GroupId;
+use credentials::{PROOF_BYTES, Side, Socket};
+use tokio::io::AsyncReadExt;
+
+use crate::client::credentials::ClientCredentials;
+#[cfg(feature = "tls")]
+use crate::client::tls::refusal_in;
+use crate::protocol::stream::write_flushed;
+use crate::protocol::wire::{
+    CHALLENGE, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, WELCOME, nonce,
+};
+
+const NO_LISTENER: &str = "what listens there is no client port of a cluster";
+const CLOSED: &str = "it closed the connection; it runs version 0.1.0, which knows no secrets, or is no client port of a cluster";
+pub(crate) const CLOSED_TO_GROUPS: &str =
+    "it closed the connection; it runs a version that knows no groups, or is no client port of a cluster";
+pub(crate) const UNPROVEN: &str =
+    "it does not know the client's secret; give it the same one, or check the address";
+
+/// Runs the client side of the handshake. The error states why the client was not admitted.
+pub(crate) async fn client_handshake(
+    stream: &mut Socket,
+    cluster: &str,
+    group: GroupId,
+    credentials: &ClientCredentials,
+) -> Result<(), String> {
+    let secret = credentials.secret.as_ref();
+    // Use the oldest sufficient handshake version, so that older members accept it.
+    let names_group = group != GroupId::ZERO;
+    let proves = names_group || secret.is_some() || credentials.is_admin;
+    let (magic, why_closed) = match (names_group, proves) {
+        (true, _) => (GROUP_MAGIC, CLOSED_TO_GROUPS),
+        (false, true) => (PROVING_MAGIC, CLOSED),
+        (false, false) => (MAGIC, CLOSED),
+    };
+    let mut hello = magic.to_vec();
+    hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
+    hello.extend_from_slice(cluster.as_bytes());
+    if !proves {
+        send(stream, &hello).await;
+        return read_admission(stream).await;
+    }
+    if names_group {
+        hello.extend_from_slice(&group.0.to_le_bytes());
+    }
+    hello.extend_from_slice(&nonce().map_err(describe)?);
+    send(stream, &hello).await;
+    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
+    let mut challenge = vec![stream.read_u8().await.map_err(closed)?];
+    match challenge[0] {
+        CHALLENGE => {}
+        REFUSED => return Err(refusal(stream).await.map_err(describe)?),
+        _ => return Err(NO_LISTENER.to_owned()),
+    }
+    challenge.resize(1 + NONCE_BYTES, 0);
+    stream.read_exact(&mut challenge[1..]).await.map_err(describe)?;
+    let key = secret.map(|secret| secret.key(false));
+    let mut answer = vec![u8::from(key.is_some()) * PROOF];
+    answer.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
+    send(stream, &answer).await;
+    read_admission(stream).await?;
+    let Some(key) = key else { return Ok(()) };
+    let mut proof = [0; PROOF_BYTES];
+    stream.read_exact(&mut proof).await.map_err(describe)?;
+    if key.is_proof(&proof, Side::Called, &hello, &challenge) { Ok(()) } else { Err(UNPROVEN.to_owned()) }
+}
+
+/// Reads whether the member admits this client.
+async fn read_admission(stream: &mut Socket) -> Result<(), String> {
+    match stream.read_u8().await.map_err(describe)? {
+        WELCOME => Ok(()),
+        REFUSED => Err(refusal(stream).await.map_err(describe)?),
+        _ => Err(NO_LISTENER.to_owned()),
+    }
+}
+
+/// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and returns the member's reason if any.
+async fn send(stream: &mut Socket, bytes: &[u8]) {
+    let _ = write_flushed(stream, bytes).await;
+}
+
+#[cfg(not(feature = "tls"))]
+const fn refusal_in(_: &io::Error) -> Option<String> {
+    None
+}
+
+/// Formats an I/O error for the user.
+fn describe(error: io::Error) -> String {
+    refusal_in(&error).unwrap_or_else(|| error.to_string())
+}
+
+/// Reads the reason that follows the tag `REFUSED`.
+async fn refusal(stream: &mut Socket) -> io::Result<String> {
+    let len = stream.read_u16_le().await?;
+    let mut reason = vec![0; usize::from(len)];
+    stream.read_exact(&mut reason).await?;
+    Ok(String::from_utf8_lossy(&reason).into_owned())
+}

@@ -1,0 +1,12 @@
+//! The client protocol: messages, their wire format, and the socket and TLS support that both sides use.
+
+pub(crate) mod admin_call;
+pub(crate) mod groups;
+pub(crate) mod keepalive;
+pub(crate) mod message;
+pub(crate) mod permission;
+#[cfg(feature = "tls")]
+pub(crate) mod reloadable;
+pub(crate) mod status;
+pub(crate) mod stream;
+pub(crate) mod wire;

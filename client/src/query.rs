@@ -1,0 +1,29 @@
+//! Runs a client's query on a node, for the TCP server and for the in-process endpoint.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use consensus_api::{Error, Payload, Queryable};
+use node::{Node, ReadLevel};
+
+use crate::panics::log_panic;
+use crate::protocol::message::encode;
+
+pub(crate) const READ_PANICKED: &str = "the read panicked";
+
+/// Runs a query, and passes the encoded result to `keep` before the node runs the next query.
+pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
+    node: &Node<S, D>,
+    level: ReadLevel,
+    query: Bytes,
+    keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let query = S::Query::decode(query)
+        .map_err(|error| Error::Refused { reason: format!("the question does not decode: {error}") })?;
+    // The node would catch a panic too, but would not log it.
+    let read = |machine: &S| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
+    node.read_at(level, read).await?.unwrap_or_else(|panic| {
+        log_panic(&format!("a client's query on node {}", node.id()), &*panic);
+        Err(Error::Refused { reason: READ_PANICKED.to_owned() })
+    })
+}

@@ -1,0 +1,80 @@
+//! The server side of admin calls, including the streaming of backups.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{Error, Queryable};
+use futures::future::join;
+use node::{Node, Status};
+use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::timeout;
+
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::status;
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, HEARTBEAT_INTERVAL};
+use crate::server::budget::{Outgoing, Reservation};
+
+/// Maximum number of queued chunks per backup.
+const CHUNKS_MAX: usize = 4;
+
+const ALREADY_RUNNING: &str =
+    "this node runs already, and a backup begins a new cluster; name a node that waits for one";
+
+const NAMES_A_GROUP: &str = "the groups are listed only on a connection that names none";
+
+/// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
+pub(crate) async fn execute_admin_call<S: Queryable, D>(
+    call: AdminCall,
+    node: &Node<S, D>,
+    status: impl FnOnce() -> Status,
+) -> Result<Bytes, Error> {
+    match call {
+        AdminCall::Status => return Ok(status::encode(&status(), node.cluster_id())),
+        AdminCall::Members => return Ok(node.members().await?.encode()),
+        AdminCall::TakeSnapshot => {
+            return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
+        }
+        AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
+        AdminCall::Groups => return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() }),
+        AdminCall::Backup { .. } | AdminCall::Restore => {
+            return Err(Error::Refused { reason: ALREADY_RUNNING.to_owned() });
+        }
+        AdminCall::AddLearner { node: other, address } => node.add_learner(other, address).await,
+        AdminCall::Promote { node: other } => node.promote(other).await,
+        AdminCall::Remove { node: other, forced: false } => node.remove(other).await,
+        AdminCall::Remove { node: other, forced: true } => node.force_remove(other).await,
+        AdminCall::SetAddress { node: other, address } => node.set_address(other, address).await,
+        AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
+    }
+    .map(|()| Bytes::new())
+}
+
+/// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the backup is complete.
+pub(crate) async fn send_backup<S: Queryable, D>(
+    node: &Node<S, D>,
+    is_local: bool,
+    number: u64,
+    replies: &mpsc::Sender<Outgoing>,
+) -> Result<(), Error> {
+    let (to, from) = duplex(CHUNK_BYTES_MAX);
+    let backup = async { if is_local { node.backup_local(to).await } else { node.backup(to).await } };
+    join(backup, send_chunks(from, number, replies)).await.0.map(drop)
+}
+
+/// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.
+pub(crate) async fn send_chunks(mut from: DuplexStream, number: u64, replies: &mpsc::Sender<Outgoing>) {
+    let (slots, mut chunk) = (Arc::new(Semaphore::new(CHUNKS_MAX)), vec![0; CHUNK_BYTES_MAX]);
+    loop {
+        let len = match timeout(HEARTBEAT_INTERVAL, from.read(&mut chunk)).await {
+            Ok(Ok(len @ 1..)) => len,
+            Ok(_) => break,
+            Err(_) => 0,
+        };
+        let Ok(slot) = slots.clone().acquire_owned().await else { break };
+        let frame = wire::encode_chunk(number, &chunk[..len]);
+        if replies.send((frame, Reservation::Chunk(slot))).await.is_err() {
+            break;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! [`ClientListenerConfig`]: the limits and timeouts of a client listener.
+
+use std::time::Duration;
+
+use consensus_api::options;
+
+options! {
+    /// Limits and timeouts of a [`ClientListener`](crate::ClientListener).
+    ///
+    /// ```no_run
+    /// # use consensus_api::Queryable;
+    /// # use quorate_client::ClientListenerConfig;
+    /// # async fn open<S: Queryable>(node: node::Node<S, ()>) -> std::io::Result<()> {
+    /// let listener = ClientListenerConfig::default().connections_max(10_000).open("0.0.0.0:6400", node).await?;
+    /// # Ok(()) }
+    /// ```
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ClientListenerConfig {
+        /// Maximum number of connections. Further connections are refused with a reason.
+        connections_max: usize = [1024] in [1 ..],
+        /// Maximum number of concurrent requests per connection; further requests wait in the socket. 1 request is always allowed.
+        requests_max: usize = [128] in [0 ..],
+        /// Memory budget in bytes for all requests in flight; further requests wait in their sockets. Half is for requests over 64 KiB. A
+        /// request reserves budget once it, or its first 64 KiB, has been received. 1 small and 1 large request are always allowed.
+        bytes_max: usize = [64 MiB] in [0 ..],
+        /// Memory budget in bytes for all responses that clients have not read yet. Half is for responses over 64 KiB. A response whose
+        /// half is exhausted is dropped, and its client retries.
+        answers_bytes_max: usize = [64 MiB] in [0 ..],
+        /// Idle timeout: a connection without requests for this duration is closed. Set by [`idle_timeout`](Self::idle_timeout).
+        idle_max: Duration = [10 min] in [1 ms ..],
+        /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request that has begun, reading the remainder,
+        /// and writing a response. Set by [`io_timeout`](Self::io_timeout).
+        frame_max: Duration = [10 s] in [1 ms ..],
+    }
+}
+
+impl ClientListenerConfig {
+    /// Sets [`idle_max`](Self#structfield.idle_max), the time after which a connection without requests is closed.
+    #[must_use]
+    pub fn idle_timeout(self, timeout: Duration) -> Self {
+        self.idle_max(timeout)
+    }
+
+    /// Sets [`frame_max`](Self#structfield.frame_max), the timeout of the handshake and of reading or writing a frame.
+    #[must_use]
+    pub fn io_timeout(self, timeout: Duration) -> Self {
+        self.frame_max(timeout)
+    }
+}

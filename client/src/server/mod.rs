@@ -1,0 +1,13 @@
+//! The server side: listeners that accept, authenticate and serve clients on a node or a host.
+
+mod accept;
+pub(crate) mod access;
+pub(crate) mod admin;
+pub(crate) mod budget;
+pub(crate) mod config;
+pub(crate) mod handshake;
+pub(crate) mod listener;
+pub(crate) mod restore_listener;
+mod service;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
