@@ -34,15 +34,15 @@ fn text(bytes: &[u8]) -> Cow<'_, str> {
 /// # Errors
 /// If the file holds no certificate or an invalid certificate. The error states what the file holds instead.
 pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, TransportError> {
-    let unread = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
+    let parse_error = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
     let text = text(bytes);
-    let sections = sections(&text).map_err(unread)?;
+    let sections = sections(&text).map_err(parse_error)?;
     let found: Result<Vec<_>, _> = sections
         .iter()
         .filter(|section| section.label == CERTIFICATE)
         .map(|section| CertificateDer::from_pem_slice(section.canonical().as_bytes()))
         .collect();
-    let found = found.map_err(|error| unread(format!("{error}; {GIVE_CERTIFICATE}")))?;
+    let found = found.map_err(|error| parse_error(format!("{error}; {GIVE_CERTIFICATE}")))?;
     if !found.is_empty() {
         return Ok(found);
     }
@@ -54,10 +54,10 @@ pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'stat
         [] => !is_pkcs_12(bytes) && PrivateKeyDer::try_from(bytes).is_ok(),
         _ => sections.iter().any(|section| section.label.ends_with("PRIVATE KEY")),
     };
-    Err(unread(if is_key {
+    Err(parse_error(if is_key {
         format!("it holds a private key; {GIVE_CERTIFICATE}: were the two files exchanged?")
     } else {
-        format!("it holds {}", nature(bytes, &sections, "certificate", GIVE_CERTIFICATE))
+        format!("it holds {}", describe_content(bytes, &sections, "certificate", GIVE_CERTIFICATE))
     }))
 }
 
@@ -66,34 +66,39 @@ pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'stat
 /// # Errors
 /// If the file holds no key, or the key is encrypted. The error states what the file holds instead.
 pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, TransportError> {
-    let unread = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
+    let parse_error = |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
     let text = text(bytes);
-    let sections = sections(&text).map_err(unread)?;
+    let sections = sections(&text).map_err(parse_error)?;
     if let Some(key) = sections.iter().find(|section| section.label.ends_with("PRIVATE KEY")) {
         if key.label.starts_with("ENCRYPTED") || key.body.contains("ENCRYPTED") {
             let remedy = "`openssl pkey -in FILE -out NEW_FILE` asks for it, and writes the key without";
-            return Err(unread(format!("it has a password; {remedy}")));
+            return Err(parse_error(format!("it has a password; {remedy}")));
         }
         if key.label.starts_with("OPENSSH") {
-            return Err(unread(format!("it is a key for ssh; {GIVE_KEY}")));
+            return Err(parse_error(format!("it is a key for ssh; {GIVE_KEY}")));
         }
         let key = PrivateKeyDer::from_pem_slice(key.canonical().as_bytes());
-        return key.map_err(|error| unread(format!("{error}; {GIVE_KEY}")));
+        return key.map_err(|error| parse_error(format!("{error}; {GIVE_KEY}")));
     }
     let whole = CertificateDer::from(bytes);
     if sections.iter().any(|section| section.label == CERTIFICATE)
         || ParsedCertificate::try_from(&whole).is_ok()
     {
-        return Err(unread(format!("it holds a certificate; {GIVE_KEY}: were the two files exchanged?")));
+        return Err(parse_error(format!(
+            "it holds a certificate; {GIVE_KEY}: were the two files exchanged?"
+        )));
     }
     match PrivateKeyDer::try_from(bytes) {
         Ok(key) if sections.is_empty() && !is_pkcs_12(bytes) => Ok(key.clone_key()),
-        _ => Err(unread(format!("it holds {}", nature(bytes, &sections, "private key", GIVE_KEY)))),
+        _ => Err(parse_error(format!(
+            "it holds {}",
+            describe_content(bytes, &sections, "private key", GIVE_KEY)
+        ))),
     }
 }
 
 /// Describes what a file with the wrong content holds, and the remedy.
-fn nature(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) -> String {
+fn describe_content(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) -> String {
     if let Some(section) = sections.first() {
         return match section.label {
             "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
@@ -155,10 +160,10 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
-    use crate::saved::tests::forms;
+    use crate::saved::tests::encodings;
 
     /// Generates a certificate and its key, each in PEM and in DER format.
-    fn issued() -> [(String, Vec<u8>); 2] {
+    fn generate() -> [(String, Vec<u8>); 2] {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(["a".to_owned()]).unwrap().self_signed(&key).unwrap();
         [(certificate.pem(), certificate.der().to_vec()), (key.serialize_pem(), key.serialize_der())]
@@ -181,13 +186,14 @@ mod tests {
 
     #[test]
     fn reformatted_pem_and_der_are_parsed() {
-        let [(certificate, certificate_der), (key, key_der)] = issued();
-        for saved in pasted(&certificate).iter().flat_map(|text| forms(text)).chain([certificate_der.clone()])
+        let [(certificate, certificate_der), (key, key_der)] = generate();
+        for saved in
+            pasted(&certificate).iter().flat_map(|text| encodings(text)).chain([certificate_der.clone()])
         {
             let read = certificates(&saved, "it").unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(read, [CertificateDer::from(certificate_der.clone())]);
         }
-        for saved in pasted(&key).iter().flat_map(|text| forms(text)).chain([key_der.clone()]) {
+        for saved in pasted(&key).iter().flat_map(|text| encodings(text)).chain([key_der.clone()]) {
             let read = private_key(&saved, "it").unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(read.secret_der(), key_der);
         }
@@ -202,12 +208,12 @@ mod tests {
 
     #[test]
     fn wrong_content_is_named_in_error() {
-        let [(certificate, certificate_der), (key, key_der)] = issued();
+        let [(certificate, certificate_der), (key, key_der)] = generate();
         let labelled = |label: &str| format!("-----BEGIN {label}-----\nMIIB\n-----END {label}-----\n");
         let bare = certificate.lines().filter(|line| !line.starts_with('-')).collect::<String>();
         let cut = &certificate[..certificate.len() / 2];
         let pkcs_12 = [0x30, 0x82, 1, 0, 2, 1, 3, 0x30];
-        for (saved, words) in [
+        for (saved, fragment) in [
             (
                 key.as_bytes(),
                 "it holds a private key; give what begins with -----BEGIN CERTIFICATE-----: were",
@@ -224,13 +230,13 @@ mod tests {
             (b"\x89PNG", "it holds no certificate"),
         ] {
             let refused = certificates(saved, "the certificate").unwrap_err().to_string();
-            assert!(refused.contains(words), "{refused:?} lacks {words:?}");
+            assert!(refused.contains(fragment), "{refused:?} lacks {fragment:?}");
             assert!(refused.starts_with("the certificate cannot be read as PEM: "), "{refused}");
             assert!(refused.len() < 300, "{refused}");
         }
         let old_password =
             "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nMIIB\n-----END RSA PRIVATE KEY-----";
-        for (saved, words) in [
+        for (saved, fragment) in [
             (
                 certificate.as_bytes(),
                 "it holds a certificate; give what begins with -----BEGIN PRIVATE KEY-----",
@@ -244,7 +250,7 @@ mod tests {
             (b"", "it holds nothing"),
         ] {
             let refused = private_key(saved, "it").unwrap_err().to_string();
-            assert!(refused.contains(words), "{refused:?} lacks {words:?}");
+            assert!(refused.contains(fragment), "{refused:?} lacks {fragment:?}");
         }
     }
 }

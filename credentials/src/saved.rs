@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// The byte order mark that editors on Windows put before UTF-8.
-const MARK_OF_UTF_8: &[u8] = &[0xef, 0xbb, 0xbf];
+const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None` for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
@@ -14,7 +14,7 @@ pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
         ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
         ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
         _ => {
-            let bare = bytes.strip_prefix(MARK_OF_UTF_8).unwrap_or(bytes);
+            let bare = bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes);
             std::str::from_utf8(bare).ok().map(Cow::Borrowed)
         }
     }
@@ -32,12 +32,12 @@ pub(crate) mod tests {
     use super::*;
 
     /// Returns `text` in every supported encoding.
-    pub(crate) fn forms(text: &str) -> Vec<Vec<u8>> {
+    pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
         let in_units = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (in_units(u16::to_le_bytes), in_units(u16::to_be_bytes));
         vec![
             text.into(),
-            [MARK_OF_UTF_8, text.as_bytes()].concat(),
+            [UTF_8_BOM, text.as_bytes()].concat(),
             [&[0xff, 0xfe][..], &little].concat(),
             [&[0xfe, 0xff][..], &big].concat(),
             little,
@@ -47,10 +47,10 @@ pub(crate) mod tests {
 
     #[test]
     fn text_in_any_encoding_decodes_equally() {
-        for saved in forms("a secret\r\n") {
+        for saved in encodings("a secret\r\n") {
             assert_eq!(text(&saved).as_deref(), Some("a secret\r\n"), "{saved:?}");
         }
-        for saved in &forms("Müller & Söhne")[..4] {
+        for saved in &encodings("Müller & Söhne")[..4] {
             assert_eq!(text(saved).as_deref(), Some("Müller & Söhne"), "with a mark, any letters: {saved:?}");
         }
         assert_eq!(text(b"").as_deref(), Some(""));

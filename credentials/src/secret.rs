@@ -170,7 +170,7 @@ impl fmt::Debug for Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::saved::tests::forms;
+    use crate::saved::tests::encodings;
 
     fn secret(byte: u8) -> Key {
         Key::new(&[byte; 32]).unwrap()
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn secret_file_in_any_encoding_gives_same_key() {
         let expected = Key::new(b"0123456789abcdef").unwrap();
-        for saved in forms("0123456789abcdef\r\n") {
+        for saved in encodings("0123456789abcdef\r\n") {
             assert_eq!(Secret::saved(&saved).unwrap().key, expected, "{saved:?}");
         }
         let random = [0xff; 32];

@@ -97,9 +97,9 @@ impl Certificate {
         self.chain[0].clone()
     }
 
-    fn unfit(&self, error: &Error) -> TransportError {
+    fn key_mismatch(&self, error: &Error) -> TransportError {
         let what = format!("{} certificate and private key do not fit", self.whose);
-        wrong(&what, error, "give the key that the certificate was made for")
+        error_with_remedy(&what, error, "give the key that the certificate was made for")
     }
 
     /// Builds a server configuration with this certificate, the client verifier `callers`, and the ALPN name `protocol`.
@@ -111,13 +111,13 @@ impl Certificate {
         callers: Arc<dyn ClientCertVerifier>,
         protocol: &[u8],
     ) -> Result<Arc<ServerConfig>, TransportError> {
-        let unfit = |error| self.unfit(&error);
+        let key_mismatch = |error| self.key_mismatch(&error);
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(unfit)?
+            .map_err(key_mismatch)?
             .with_client_cert_verifier(callers)
             .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(unfit)?;
+            .map_err(key_mismatch)?;
         config.alpn_protocols = vec![protocol.to_vec()];
         // Session resumption is off, so that every new connection presents certificates and a reload takes effect.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -133,7 +133,9 @@ impl Certificate {
 pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStore>, TransportError> {
     let mut roots = RootCertStore::empty();
     for root in pem::certificates(certificates, "the authority's certificate")? {
-        roots.add(root).map_err(|error| wrong("the authority's certificate is of no use", &error, remedy))?;
+        roots
+            .add(root)
+            .map_err(|error| error_with_remedy("the authority's certificate is of no use", &error, remedy))?;
     }
     Ok(Arc::new(roots))
 }
@@ -149,7 +151,7 @@ pub fn callers(
     let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider());
     let verifier = if or_none { verifier.allow_unauthenticated() } else { verifier };
     verifier.build().map_err(|error| {
-        wrong("no certificate can be verified", &error, "give the authority that signs them")
+        error_with_remedy("no certificate can be verified", &error, "give the authority that signs them")
     })
 }
 
@@ -164,13 +166,15 @@ pub fn caller(
 ) -> Result<Arc<ClientConfig>, TransportError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| wrong("TLS 1.3 is not available", &error, "build with its default provider"))?
+        .map_err(|error| {
+            error_with_remedy("TLS 1.3 is not available", &error, "build with its default provider")
+        })?
         .with_root_certificates(authorities);
     let mut config = match own {
         None => config.with_no_client_auth(),
         Some(own) => config
             .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
-            .map_err(|error| own.unfit(&error))?,
+            .map_err(|error| own.key_mismatch(&error))?,
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
@@ -181,6 +185,6 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
 }
 
-fn wrong(what: &str, error: &dyn Display, remedy: &str) -> TransportError {
+fn error_with_remedy(what: &str, error: &dyn Display, remedy: &str) -> TransportError {
     TransportError(format!("{what}: {error}; {remedy}"))
 }

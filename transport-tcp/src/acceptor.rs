@@ -24,7 +24,7 @@ use crate::registry::Registry;
 /// The first bytes of a TLS connection.
 const TLS: [u8; 2] = [0x16, 0x03];
 /// Backoff after a failed accept, for example because the process has no file descriptor left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An inbound connection whose handshake succeeded.
 type Caller = (Socket, Handshake, Arc<PeerProcess>);
@@ -66,28 +66,28 @@ impl Acceptor {
         loop {
             tokio::select! {
                 accepted = self.listener.accept() => match accepted {
-                    Ok((stream, address)) => self.greet(stream, address),
+                    Ok((stream, address)) => self.spawn_handshake(stream, address),
                     Err(error) => {
                         self.registry.listener_problem("accept", &format_args!("cannot accept a connection: {error}"));
-                        sleep(ACCEPT_PAUSE).await;
+                        sleep(ACCEPT_BACKOFF).await;
                     }
                 },
-                Some(greeted) = self.handshakes.join_next() => {
-                    if let Ok(Some(caller)) = greeted {
+                Some(finished) = self.handshakes.join_next() => {
+                    if let Ok(Some(caller)) = finished {
                         self.start_reading(caller);
                     }
                 }
                 Some(_) = self.readers.join_next() => {}
-                Some(peer) = self.forgotten.recv() => self.end_all_of(peer),
+                Some(peer) = self.forgotten.recv() => self.abort_readers(peer),
             }
         }
     }
 
     /// Spawns the handshake of a new connection. At the limit, aborts the oldest pending handshake: a real peer finishes quickly, so the
     /// oldest connection is most likely idle.
-    fn greet(&mut self, stream: TcpStream, address: SocketAddr) {
+    fn spawn_handshake(&mut self, stream: TcpStream, address: SocketAddr) {
         self.pending.retain(|handshake| !handshake.is_finished());
-        if self.pending.len() >= self.registry.options.handshakes_max
+        if self.pending.len() >= self.registry.config.handshakes_max
             && let Some(oldest) = self.pending.pop_front()
         {
             oldest.abort();
@@ -95,13 +95,13 @@ impl Acceptor {
             self.registry.listener_problem("handshakes", &reason);
         }
         let registry = Arc::clone(&self.registry);
-        let greeting = async move {
-            shake_hands(stream, address, &registry)
+        let handshake = async move {
+            accept_handshake(stream, address, &registry)
                 .await
                 .map_err(|close_reason| log_refusal(&registry, address, &close_reason))
                 .ok()
         };
-        self.pending.push_back(self.handshakes.spawn(greeting.in_current_span()));
+        self.pending.push_back(self.handshakes.spawn(handshake.in_current_span()));
     }
 
     /// Spawns the reader of a connection, and aborts the peer's previous reader for the same purpose.
@@ -118,7 +118,7 @@ impl Acceptor {
     }
 
     /// Aborts all readers of `peer`.
-    fn end_all_of(&mut self, peer: NodeId) {
+    fn abort_readers(&mut self, peer: NodeId) {
         self.current.retain(|(from, _), reader| {
             let stays = *from != peer;
             if !stays {
@@ -130,19 +130,19 @@ impl Acceptor {
 }
 
 /// Runs the TLS handshake, if any, and the protocol handshake on an accepted connection, within the handshake timeout.
-async fn shake_hands(
+async fn accept_handshake(
     stream: TcpStream,
     source: SocketAddr,
     registry: &Registry,
 ) -> Result<Caller, CloseReason> {
     stream.set_nodelay(true)?;
-    let wait_max = registry.options.handshake_wait_max;
+    let wait_max = registry.config.handshake_wait_max;
     let answer = async {
         let mut socket = registry.security.answer(stream).await?;
         let (handshake, process) = Handshake::answer(&mut socket, source, registry).await?;
         Ok((socket, handshake, process))
     };
-    timeout(wait_max, answer).await.unwrap_or(Err(CloseReason::Late { wait_max }))
+    timeout(wait_max, answer).await.unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
 }
 
 /// Logs why an incoming connection was refused.
@@ -158,8 +158,8 @@ fn log_refusal(registry: &Registry, address: SocketAddr, close_reason: &CloseRea
             registry.caller_refused(address, "encryption", reason);
         }
         #[cfg(feature = "tls")]
-        CloseReason::Tls { error } => match crate::tls::complaint(error, me, address) {
-            Some(complaint) => registry.caller_refused(address, "certificate", complaint),
+        CloseReason::Tls { error } => match crate::tls::failure_message(error, me, address) {
+            Some(failure_message) => registry.caller_refused(address, "certificate", failure_message),
             None => registry.dropped(address, close_reason.name(), close_reason),
         },
         close_reason => registry.dropped(address, close_reason.name(), close_reason),

@@ -42,14 +42,14 @@ impl Batch {
             if part.len() <= COPY_BYTES_MAX {
                 self.small.extend_from_slice(part);
             } else {
-                self.seal_small();
+                self.flush_shared();
                 self.pieces.push_back(part.clone());
             }
         }
     }
 
     /// Moves the contents of the shared buffer to the write queue, which keeps the frames in order.
-    fn seal_small(&mut self) {
+    fn flush_shared(&mut self) {
         if !self.small.is_empty() {
             self.pieces.push_back(self.small.split().freeze());
         }
@@ -62,7 +62,7 @@ impl Batch {
         idle: &IdleTimer,
         mut rate: Option<&mut RateLimit>,
     ) -> io::Result<()> {
-        self.seal_small();
+        self.flush_shared();
         while !self.pieces.is_empty() {
             let mut bytes_max = usize::MAX;
             if let Some(rate) = &rate {

@@ -15,7 +15,7 @@ pub(crate) enum CloseReason {
     #[error("the address {address:?} cannot be resolved: {source}")]
     Unresolved { address: String, source: io::Error },
     #[error("the address {address:?} resolves to nothing")]
-    Nowhere { address: String },
+    NoAddress { address: String },
     #[error(transparent)]
     Io(io::Error),
     #[cfg(feature = "tls")]
@@ -23,10 +23,10 @@ pub(crate) enum CloseReason {
     Tls { error: io::Error },
     #[error("the other side closed the connection")]
     Closed,
-    #[error("nothing was received for {} ms", silence_max.as_millis())]
-    Silent { silence_max: Duration },
+    #[error("nothing was received for {} ms", idle_timeout.as_millis())]
+    IdleTimeout { idle_timeout: Duration },
     #[error("no handshake within {} ms", wait_max.as_millis())]
-    Late { wait_max: Duration },
+    HandshakeTimeout { wait_max: Duration },
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error("a newer connection has taken its place, or the peer was forgotten")]
@@ -66,12 +66,12 @@ impl CloseReason {
     /// Returns the category of the reason, which is the key for throttling log lines.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
-            Self::Unresolved { .. } | Self::Nowhere { .. } => "address",
+            Self::Unresolved { .. } | Self::NoAddress { .. } => "address",
             Self::Io(_) => "io",
             #[cfg(feature = "tls")]
             Self::Tls { .. } => "tls",
             Self::Closed | Self::Superseded | Self::Moved => "closed",
-            Self::Silent { .. } | Self::Late { .. } => "silent",
+            Self::IdleTimeout { .. } | Self::HandshakeTimeout { .. } => "silent",
             Self::Frame(_) => "frame",
             Self::Refused(_) | Self::RefusedByPeer { .. } => "refused",
         }

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{OptionError, options, released_options};
-
-use crate::options::Options;
+use consensus_api::{OptionError, options};
 
 options! {
     /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change what you need:
@@ -33,44 +31,61 @@ options! {
         write_bytes_max: usize = [256 KiB] in [1 ..],
         /// Connect timeout, which covers name resolution, connecting and the handshake. The addresses of a name share this time. Set by
         /// [`connect_timeout`](Self::connect_timeout).
-        #[doc(alias = "connect timeout")]
         dial_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
         /// Timeout of the handshake on an accepted connection. Set by [`handshake_timeout`](Self::handshake_timeout).
-        #[doc(alias = "handshake timeout")]
         handshake_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
         /// Maximum number of accepted connections with an unfinished handshake. Beyond the limit, the oldest connection is closed.
         handshakes_max: usize = [64] in [1 ..],
         /// Initial bound of the reconnect backoff. Each delay is random up to the bound, which doubles after each attempt. Set by
         /// [`backoff_min`](Self::backoff_min).
-        #[doc(alias = "backoff")]
         reconnect_wait_min: Duration = [10 ms] in [1 ms ..= 24 h],
         /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by [`backoff_max`](Self::backoff_max).
-        #[doc(alias = "backoff")]
         reconnect_wait_max: Duration = [1 s] in [1 ms ..= 24 h],
         /// Idle timeout: a connection without activity from the peer for this duration is closed. 4 pings are sent per timeout. A node
         /// whose inbox stays full for this duration appears dead to its peers. Use the same value on all nodes. Set by
         /// [`idle_timeout`](Self::idle_timeout).
-        #[doc(alias("idle timeout", "keepalive"))]
         silence_max: Duration = [10 s] in [1 ms ..= 24 h],
     }
-    fits Self::waits_fit;
+    fits Self::check_backoff;
 }
 
 impl TcpConfig {
-    fn waits_fit(&self) -> Result<(), OptionError> {
+    /// Sets [`dial_wait_max`](Self#structfield.dial_wait_max), the timeout of an attempt to connect.
+    #[must_use]
+    pub fn connect_timeout(self, timeout: Duration) -> Self {
+        self.dial_wait_max(timeout)
+    }
+
+    /// Sets [`handshake_wait_max`](Self#structfield.handshake_wait_max), the timeout of the handshake on an accepted connection.
+    #[must_use]
+    pub fn handshake_timeout(self, timeout: Duration) -> Self {
+        self.handshake_wait_max(timeout)
+    }
+
+    /// Sets [`reconnect_wait_min`](Self#structfield.reconnect_wait_min), the initial bound of the reconnect backoff.
+    #[must_use]
+    pub fn backoff_min(self, backoff: Duration) -> Self {
+        self.reconnect_wait_min(backoff)
+    }
+
+    /// Sets [`reconnect_wait_max`](Self#structfield.reconnect_wait_max), the maximum reconnect backoff.
+    #[must_use]
+    pub fn backoff_max(self, backoff: Duration) -> Self {
+        self.reconnect_wait_max(backoff)
+    }
+
+    /// Sets [`silence_max`](Self#structfield.silence_max), the time after which a connection without activity is closed.
+    #[must_use]
+    pub fn idle_timeout(self, timeout: Duration) -> Self {
+        self.silence_max(timeout)
+    }
+
+    fn check_backoff(&self) -> Result<(), OptionError> {
         let (min, max) = (self.reconnect_wait_min, self.reconnect_wait_max);
         if max < min {
             let problem = format!("is {max:?}; it must not be below reconnect_wait_min, which is {min:?}");
             return Err(OptionError::new("reconnect_wait_max", problem));
         }
         Ok(())
-    }
-}
-
-released_options! {
-    Options => TcpConfig {
-        frame_bytes_max, control_queue_bytes_max, data_queue_bytes_max, bulk_queue_bytes_max,
-        bulk_bytes_per_second_max, inbox_bytes_max, write_bytes_max, dial_wait_max, handshake_wait_max,
-        handshakes_max, reconnect_wait_min, reconnect_wait_max, silence_max,
     }
 }

@@ -68,14 +68,14 @@ impl Decoder {
             if header.group != GROUP {
                 continue; // frames of other consensus groups are skipped
             }
-            let mut body = self.apart(payload);
+            let mut body = self.detach(payload);
             let head = body.split_to(header.head_len as usize);
             return Ok(Some((kind, Frame { head, body })));
         }
     }
 
     /// Detaches a payload from the shared buffer.
-    fn apart(&mut self, payload: BytesMut) -> Bytes {
+    fn detach(&mut self, payload: BytesMut) -> Bytes {
         if payload.len() <= COPIED_BYTES_MAX {
             return Bytes::copy_from_slice(&payload);
         }
@@ -121,14 +121,14 @@ impl Decoder {
 
     /// Reads once from the socket. Returns the number of bytes; 0 if the peer has closed the connection.
     pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
-        self.make_room();
+        self.reserve();
         from.read_buf(&mut self.bytes).await
     }
 
     /// Adds bytes as if they had been read from a socket.
     #[cfg(test)]
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
-        self.make_room();
+        self.reserve();
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -139,21 +139,21 @@ impl Decoder {
     }
 
     /// Reserves capacity for the remainder of the current payload, or else for a read of useful size.
-    fn make_room(&mut self) {
-        let room = self.bytes.capacity() - self.bytes.len();
+    fn reserve(&mut self) {
+        let spare = self.bytes.capacity() - self.bytes.len();
         let (missing, worthwhile) = match &self.header {
             Some(header) => ((header.payload_len() as usize).saturating_sub(self.bytes.len()), 1),
             None => (HEADER_BYTES, self.read_bytes / 8),
         };
-        if room >= missing.max(worthwhile) {
+        if spare >= missing.max(worthwhile) {
             return;
         }
         // Allocate as little as possible, because a payload may keep the buffer. The space of consumed payloads is reused.
         let needed = (self.bytes.len() + missing).max(self.read_bytes);
         if !self.bytes.try_reclaim(needed - self.bytes.len()) {
-            let mut anew = BytesMut::with_capacity(needed);
-            anew.extend_from_slice(&self.bytes);
-            self.bytes = anew;
+            let mut buffer = BytesMut::with_capacity(needed);
+            buffer.extend_from_slice(&self.bytes);
+            self.bytes = buffer;
         }
     }
 }

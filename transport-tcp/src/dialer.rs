@@ -47,30 +47,28 @@ pub(crate) struct Dialer {
 
 /// The dialled address, and the connection after its handshake.
 type Dialled = (Arc<str>, Socket, Handshake);
-/// The process at the other end of a connection, and the counter of its pongs.
-type Probe<'a> = (&'a DialledProcess, watch::Sender<u64>);
 
 /// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus costs little time while the peer restarts
 /// at another address, and a slow address is still reached eventually.
-const PATIENCE_MIN: Duration = Duration::from_millis(250);
+const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 
 impl Dialer {
     /// Runs the reconnect loop until the task is aborted.
     pub(crate) async fn run(self) {
-        let options = &self.registry.options;
+        let config = &self.registry.config;
         let mut backoff =
-            Backoff::new(options.reconnect_wait_min, options.reconnect_wait_max, self.jitter_seed());
+            Backoff::new(config.reconnect_wait_min, config.reconnect_wait_max, self.jitter_seed());
         let mut moves = self.addresses.watch();
-        let mut starts = self.registry.starts_of(self.peer);
-        let mut patience = PATIENCE_MIN;
+        let mut starts = self.registry.watch_incarnations(self.peer);
+        let mut address_timeout = ADDRESS_TIMEOUT_MIN;
         loop {
             starts.mark_unchanged();
             let sources = moves.borrow_and_update().clone();
             tokio::select! {
-                lasted = self.attempt(&sources, patience) => {
-                    patience = if lasted.is_zero() { patience.saturating_mul(2) } else { PATIENCE_MIN };
+                lasted = self.attempt(&sources, address_timeout) => {
+                    address_timeout = if lasted.is_zero() { address_timeout.saturating_mul(2) } else { ADDRESS_TIMEOUT_MIN };
                     // A connection that breaks at once does not count as a success.
-                    if lasted > options.reconnect_wait_max {
+                    if lasted > config.reconnect_wait_max {
                         backoff.reset();
                     }
                     tokio::select! {
@@ -87,20 +85,24 @@ impl Dialer {
     }
 
     /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed.
-    async fn attempt(&self, sources: &Sources, patience: Duration) -> Duration {
+    async fn attempt(&self, sources: &Sources, address_timeout: Duration) -> Duration {
         if self.purpose == Purpose::Bulk {
             self.outbox.filled().await; // dialled only when there are frames to send
         }
-        match self.find(sources, patience).await {
+        match self.find(sources, address_timeout).await {
             Ok((address, socket, handshake)) => {
-                let (process, pongs) =
-                    DialledProcess::new(handshake.process, address, Arc::clone(&self.outbox));
+                let (process, pongs) = DialledProcess::new(
+                    handshake.incarnation,
+                    handshake.store,
+                    address,
+                    Arc::clone(&self.outbox),
+                );
                 if self.purpose == Purpose::Consensus {
                     self.registry.set_dialled(self.peer, Arc::clone(&process));
                 }
                 self.up(&handshake);
                 let since = Instant::now();
-                let close_reason = self.carry(socket, handshake, (&process, pongs)).await;
+                let close_reason = self.serve(socket, handshake, &process, pongs).await;
                 self.down(&close_reason);
                 since.elapsed()
             }
@@ -120,14 +122,14 @@ impl Dialer {
     }
 
     /// Dials the peer's addresses in order until a handshake with the peer succeeds.
-    async fn find(&self, sources: &Sources, patience: Duration) -> Result<Dialled, CloseReason> {
-        let deadline = Instant::now() + self.registry.options.dial_wait_max;
+    async fn find(&self, sources: &Sources, address_timeout: Duration) -> Result<Dialled, CloseReason> {
+        let deadline = Instant::now() + self.registry.config.dial_wait_max;
         let candidates = self.addresses.candidates(sources);
-        let mut close_reason = CloseReason::Nowhere { address: String::new() };
+        let mut close_reason = CloseReason::NoAddress { address: String::new() };
         for (tried, address) in candidates.iter().enumerate() {
             let left = (candidates.len() - tried) as u32;
             let share = deadline.saturating_duration_since(Instant::now()) / left;
-            match self.dial(address, patience, Instant::now() + share).await {
+            match self.dial(address, address_timeout, Instant::now() + share).await {
                 Ok(found) if self.purpose == Purpose::Consensus => {
                     return Ok(self.confirm(found, &candidates[..tried]).await);
                 }
@@ -142,7 +144,9 @@ impl Dialer {
     /// again does the peer count as moved, which is then reported to all members.
     async fn confirm(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
         for address in before {
-            if let Ok(there) = self.dial(address, PATIENCE_MIN, Instant::now() + PATIENCE_MIN).await {
+            if let Ok(there) =
+                self.dial(address, ADDRESS_TIMEOUT_MIN, Instant::now() + ADDRESS_TIMEOUT_MIN).await
+            {
                 found = there;
                 break;
             }
@@ -156,21 +160,21 @@ impl Dialer {
     async fn dial(
         &self,
         name: &Arc<str>,
-        patience: Duration,
+        address_timeout: Duration,
         deadline: Instant,
     ) -> Result<Dialled, CloseReason> {
-        let late = || CloseReason::Late { wait_max: self.registry.options.dial_wait_max };
+        let late = || CloseReason::HandshakeTimeout { wait_max: self.registry.config.dial_wait_max };
         let resolved = timeout_at(deadline, self.resolver.resolve(name)).await.map_err(|_| late())?;
         let address = || name.to_string();
         let addresses = resolved.map_err(|source| CloseReason::Unresolved { address: address(), source })?;
-        let mut close_reason = CloseReason::Nowhere { address: address() };
+        let mut close_reason = CloseReason::NoAddress { address: address() };
         for (tried, address) in addresses.iter().enumerate() {
             let left = (addresses.len() - tried) as u32;
             let share = deadline.saturating_duration_since(Instant::now()) / left;
-            let wait_max = if addresses.len() == 1 { share } else { share.min(patience) };
+            let wait_max = if addresses.len() == 1 { share } else { share.min(address_timeout) };
             match timeout(wait_max, self.call(name, *address))
                 .await
-                .unwrap_or(Err(CloseReason::Late { wait_max }))
+                .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
             {
                 Ok((socket, handshake)) => return Ok((Arc::clone(name), socket, handshake)),
                 Err(error) => close_reason = close_reason.or(error),
@@ -183,10 +187,10 @@ impl Dialer {
     async fn call(&self, name: &str, address: SocketAddr) -> Result<(Socket, Handshake), CloseReason> {
         let stream = connect(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
-        let mut socket = security.call(stream, identity, (self.peer, name)).await?;
+        let mut socket = security.call(stream, identity, self.peer, name).await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security.secret.as_ref().map(|secret| secret.key(refused));
-        let handshake = Handshake::call(&mut socket, &self.registry, (self.peer, self.purpose), key).await;
+        let handshake = Handshake::call(&mut socket, &self.registry, self.peer, self.purpose, key).await;
         match handshake {
             Ok(handshake) => Ok((socket, handshake)),
             Err(close_reason) => {
@@ -245,22 +249,28 @@ impl Dialer {
                 "node {peer} does not answer at {address}: {close_reason}; start it there, or correct its address"
             )
         };
-        if is_problem && self.addresses.note_outage(reason(), self.registry.options.silence_max) {
+        if is_problem && self.addresses.record_outage(reason(), self.registry.config.silence_max) {
             warn!(%peer, address, reason = %close_reason, "out of reach; start it there, or correct its address");
         }
     }
 
     /// Splits the socket, and serves the connection until it fails.
-    async fn carry(&self, socket: Socket, handshake: Handshake, probe: Probe<'_>) -> CloseReason {
+    async fn serve(
+        &self,
+        socket: Socket,
+        handshake: Handshake,
+        process: &DialledProcess,
+        pongs: watch::Sender<u64>,
+    ) -> CloseReason {
         match socket {
             Socket::Plain(mut stream) => {
                 let (incoming, outgoing) = stream.split();
-                self.exchange(incoming, outgoing, handshake, probe).await
+                self.exchange(incoming, outgoing, handshake, process, pongs).await
             }
             #[cfg(feature = "tls")]
             Socket::Tls(stream) => {
                 let (incoming, outgoing) = tokio::io::split(stream);
-                self.exchange(incoming, outgoing, handshake, probe).await
+                self.exchange(incoming, outgoing, handshake, process, pongs).await
             }
         }
     }
@@ -271,18 +281,19 @@ impl Dialer {
         mut incoming: impl AsyncRead + Unpin,
         mut outgoing: impl AsyncWrite + Unpin,
         handshake: Handshake,
-        (process, pongs): Probe<'_>,
+        process: &DialledProcess,
+        pongs: watch::Sender<u64>,
     ) -> CloseReason {
-        let silence_max = self.registry.options.silence_max;
+        let idle_timeout = self.registry.config.silence_max;
         let idle = IdleTimer::default();
         let Handshake { encoder, mut decoder, .. } = handshake;
-        let rate = self.registry.options.bulk_bytes_per_second_max;
+        let rate = self.registry.config.bulk_bytes_per_second_max;
         let mut rate = rate.filter(|_| self.purpose == Purpose::Bulk).map(RateLimit::new);
         let write = async {
             let mut batch = Batch::new(encoder);
             let mut frames: Vec<(Lane, Frame)> = Vec::new();
             loop {
-                if self.outbox.take(&mut frames, self.registry.options.write_bytes_max).await {
+                if self.outbox.take(&mut frames, self.registry.config.write_bytes_max).await {
                     process.count_ping();
                     batch.push(Kind::Ping, Lane::Control, &Frame::default());
                 }
@@ -297,7 +308,7 @@ impl Dialer {
         tokio::select! {
             close_reason = write => close_reason,
             close_reason = read_pongs(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
-            () = idle.exceeds(silence_max, || self.outbox.request_ping()) => CloseReason::Silent { silence_max },
+            () = idle.exceeds(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
         }
     }
 }
@@ -325,7 +336,7 @@ async fn read_pongs(
                 idle.reset();
                 pongs.send_modify(|pongs| *pongs += 1);
             }
-            Ok(Some((kind, _))) => return FrameError::OutOfPlace { kind }.into(),
+            Ok(Some((kind, _))) => return FrameError::Unexpected { kind }.into(),
             Ok(None) => match decoder.fill(incoming).await {
                 Ok(0) => return CloseReason::Closed,
                 Ok(_) => {}

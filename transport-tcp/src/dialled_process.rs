@@ -26,7 +26,8 @@ pub(crate) struct DialledProcess {
 impl DialledProcess {
     /// Creates the record, and the sender of the pong count, which the connection must own.
     pub(crate) fn new(
-        (incarnation, store): (Incarnation, StoreId),
+        incarnation: Incarnation,
+        store: StoreId,
         address: Arc<str>,
         outbox: Arc<Outbox>,
     ) -> (Arc<Self>, watch::Sender<u64>) {

@@ -81,7 +81,7 @@ pub(crate) enum FrameError {
     #[error("a frame uses the field {field}, which this version keeps at 0: it is from a newer version")]
     Reserved { field: &'static str },
     #[error("a frame of kind {kind:?} has no place here")]
-    OutOfPlace { kind: Kind },
+    Unexpected { kind: Kind },
     #[error("its {what} cannot be read")]
     Malformed { what: &'static str },
 }
@@ -215,7 +215,7 @@ impl FrameEncoder {
     }
 
     /// Encodes a complete frame without a body, such as a hello, a refusal or a pong.
-    pub(crate) fn whole(&mut self, kind: Kind, head: Bytes) -> Vec<u8> {
+    pub(crate) fn encode_frame(&mut self, kind: Kind, head: Bytes) -> Vec<u8> {
         let frame = Frame { head, body: Bytes::new() };
         let mut bytes = self.seal(kind, Lane::Control, &frame).to_vec();
         bytes.extend_from_slice(&frame.head);

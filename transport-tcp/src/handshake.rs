@@ -22,8 +22,8 @@ use crate::registry::Registry;
 #[derive(Debug)]
 pub(crate) struct Handshake {
     pub(crate) peer: NodeId,
-    /// The incarnation and the store ID of the peer.
-    pub(crate) process: (Incarnation, StoreId),
+    pub(crate) incarnation: Incarnation,
+    pub(crate) store: StoreId,
     pub(crate) purpose: Purpose,
     pub(crate) agreement: Agreement,
     pub(crate) encoder: FrameEncoder,
@@ -35,15 +35,16 @@ impl Handshake {
     pub(crate) async fn call(
         socket: &mut Socket,
         registry: &Registry,
-        (peer, purpose): (NodeId, Purpose),
+        peer: NodeId,
+        purpose: Purpose,
         key: Option<&Key>,
     ) -> Result<Self, CloseReason> {
         let mine = registry.hello(peer, purpose)?;
         let mut peer_io = HandshakeIo::new(socket);
-        let said: Bytes = mine.encode().into();
-        peer_io.send(Kind::Hello, said.clone()).await?;
-        let heard = peer_io.receive(Kind::Hello).await?;
-        let theirs = Hello::decode(&heard)?;
+        let sent: Bytes = mine.encode().into();
+        peer_io.send(Kind::Hello, sent.clone()).await?;
+        let received = peer_io.receive(Kind::Hello).await?;
+        let theirs = Hello::decode(&received)?;
         if theirs.from != mine.to || theirs.purpose != mine.purpose {
             return Err(FrameError::Malformed { what: "answer" }.into());
         }
@@ -51,10 +52,10 @@ impl Handshake {
         if agreement.proofs
             && let Some(key) = key
         {
-            let proof = key.proof(Side::Caller, &said, &heard);
+            let proof = key.proof(Side::Caller, &sent, &received);
             peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
             let proof = peer_io.receive(Kind::Proof).await?;
-            if !key.is_proof(&proof, Side::Called, &said, &heard) {
+            if !key.is_proof(&proof, Side::Called, &sent, &received) {
                 return Err(Refusal::WrongSecret { me: mine.from, peer }.into());
             }
         }
@@ -68,9 +69,9 @@ impl Handshake {
         registry: &Registry,
     ) -> Result<(Self, Arc<PeerProcess>), CloseReason> {
         let mut peer_io = HandshakeIo::new(socket);
-        let heard = peer_io.receive(Kind::Hello).await?;
-        let theirs = Hello::decode(&heard)?;
-        match Self::answer_hello(&mut peer_io, registry, &heard, (&theirs, source)).await {
+        let received = peer_io.receive(Kind::Hello).await?;
+        let theirs = Hello::decode(&received)?;
+        match Self::answer_hello(&mut peer_io, registry, &received, &theirs, source).await {
             Err(CloseReason::Refused(refusal)) => {
                 let (code, reason) = (refusal.code(), refusal.to_string());
                 // Refusing a clone must not change the status of the connection to the original.
@@ -92,28 +93,29 @@ impl Handshake {
     async fn answer_hello(
         peer_io: &mut HandshakeIo<'_>,
         registry: &Registry,
-        heard: &Bytes,
-        (theirs, source): (&Hello, SocketAddr),
+        received: &Bytes,
+        theirs: &Hello,
+        source: SocketAddr,
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
         let (me, peer) = (registry.identity.node, theirs.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
         let mine = registry.hello(peer, theirs.purpose)?;
         let agreement = registry.admit(theirs, &mine)?;
-        let said: Bytes = mine.encode().into();
+        let sent: Bytes = mine.encode().into();
         let secret = registry.security.secret.as_ref().filter(|_| agreement.proofs);
         // A caller that must prove the secret is admitted only after its proof.
         let Some(secret) = secret else {
             let process = registry.admit_process(theirs, source).await?;
-            peer_io.send(Kind::Hello, said).await?;
+            peer_io.send(Kind::Hello, sent).await?;
             return Ok((agreement, process));
         };
-        peer_io.send(Kind::Hello, said.clone()).await?;
+        peer_io.send(Kind::Hello, sent.clone()).await?;
         let proof = peer_io.receive(Kind::Proof).await?;
-        let Some(key) = secret.proven(&proof, heard, &said) else {
+        let Some(key) = secret.proven(&proof, received, &sent) else {
             return Err(Refusal::WrongSecret { me, peer }.into());
         };
         let process = registry.admit_process(theirs, source).await?;
-        let proof = key.proof(Side::Called, heard, &said);
+        let proof = key.proof(Side::Called, received, &sent);
         peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
         Ok((agreement, process))
     }
@@ -132,7 +134,7 @@ impl<'a> HandshakeIo<'a> {
     }
 
     async fn send(&mut self, kind: Kind, payload: Bytes) -> Result<(), CloseReason> {
-        self.socket.write_all(&self.encoder.whole(kind, payload)).await?;
+        self.socket.write_all(&self.encoder.encode_frame(kind, payload)).await?;
         Ok(self.socket.flush().await?)
     }
 
@@ -144,7 +146,7 @@ impl<'a> HandshakeIo<'a> {
                 let (code, reason) = decode_refusal(&frame.head)?;
                 Err(CloseReason::RefusedByPeer { code, reason })
             }
-            (kind, _) => Err(FrameError::OutOfPlace { kind }.into()),
+            (kind, _) => Err(FrameError::Unexpected { kind }.into()),
         }
     }
 
@@ -166,7 +168,8 @@ impl<'a> HandshakeIo<'a> {
         decoder.agree(agreement.version, agreement.frame_bytes_max);
         Handshake {
             peer: theirs.from,
-            process: (theirs.incarnation, theirs.store),
+            incarnation: theirs.incarnation,
+            store: theirs.store,
             purpose: theirs.purpose,
             agreement,
             encoder,

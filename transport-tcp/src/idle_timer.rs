@@ -11,25 +11,25 @@ const STEPS: u32 = 4;
 /// An idle timer that needs no clock on the hot path: activity sets a flag, and a periodic tick checks the flag.
 #[derive(Debug, Default)]
 pub(crate) struct IdleTimer {
-    heard: AtomicBool,
+    is_active: AtomicBool,
 }
 
 impl IdleTimer {
     /// Records activity of the peer.
     pub(crate) fn reset(&self) {
-        self.heard.store(true, Ordering::Relaxed);
+        self.is_active.store(true, Ordering::Relaxed);
     }
 
     /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `step` every quarter of `idle_timeout`.
-    pub(crate) async fn exceeds(&self, silence_max: Duration, mut step: impl FnMut()) {
-        let mut ticks = interval(silence_max / STEPS);
+    pub(crate) async fn exceeds(&self, idle_timeout: Duration, mut step: impl FnMut()) {
+        let mut ticks = interval(idle_timeout / STEPS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await; // the first tick is immediate
-        let mut silent = 0;
-        while silent < STEPS {
+        let mut idle_steps = 0;
+        while idle_steps < STEPS {
             step();
             ticks.tick().await;
-            silent = if self.heard.swap(false, Ordering::Relaxed) { 0 } else { silent + 1 };
+            idle_steps = if self.is_active.swap(false, Ordering::Relaxed) { 0 } else { idle_steps + 1 };
         }
     }
 }

@@ -17,12 +17,12 @@ const ITEM_COST_BYTES: usize = size_of::<Item>();
 /// no peer can starve another peer.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    waiting: Mutex<Waiting>,
+    state: Mutex<State>,
 }
 
 /// The mutable state of an [`Inbox`].
 #[derive(Debug, Default)]
-struct Waiting {
+struct State {
     items: VecDeque<Item>,
     waker: Option<Waker>,
     /// The ID of the newest connection per peer and purpose. Only that connection may deliver frames.
@@ -36,14 +36,14 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) struct Item {
     arrival: TransportEvent,
-    burden: Option<(Arc<Budget>, usize)>,
+    charge: Option<(Arc<Budget>, usize)>,
 }
 
 impl Item {
     /// Returns the event and frees its budget, so that its reader can continue.
     pub(crate) fn release(self) -> TransportEvent {
-        if let Some((budget, bytes)) = self.burden {
-            budget.give_back(bytes);
+        if let Some((budget, bytes)) = self.charge {
+            budget.release(bytes);
         }
         self.arrival
     }
@@ -52,7 +52,7 @@ impl Item {
 impl Inbox {
     /// Queues an event that is not a frame.
     pub(crate) fn notice(&self, arrival: TransportEvent) {
-        Self::add(self.waiting(), [Item { arrival, burden: None }]);
+        Self::add(self.state(), [Item { arrival, charge: None }]);
     }
 
     /// Returns the sender for a new connection, and revokes the previous connection of that peer and purpose.
@@ -62,54 +62,54 @@ impl Inbox {
         purpose: Purpose,
         bytes_max: usize,
     ) -> InboxSender {
-        let mut waiting = self.waiting();
-        waiting.connections += 1;
-        let connection = waiting.connections;
-        waiting.current.insert((from, purpose), connection);
-        let new = || Arc::new(Budget { held: AtomicUsize::new(0), bytes_max, room: Notify::new() });
-        let budget = Arc::clone(waiting.budgets.entry((from, purpose)).or_insert_with(new));
-        drop(waiting);
+        let mut state = self.state();
+        state.connections += 1;
+        let connection = state.connections;
+        state.current.insert((from, purpose), connection);
+        let new = || Arc::new(Budget { held: AtomicUsize::new(0), bytes_max, capacity: Notify::new() });
+        let budget = Arc::clone(state.budgets.entry((from, purpose)).or_insert_with(new));
+        drop(state);
         InboxSender { inbox: Arc::clone(self), from, purpose, connection, budget }
     }
 
     /// Returns whether `peer` has an inbound consensus connection.
-    pub(crate) fn hears(&self, peer: NodeId) -> bool {
-        self.waiting().current.contains_key(&(peer, Purpose::Consensus))
+    pub(crate) fn has_inbound(&self, peer: NodeId) -> bool {
+        self.state().current.contains_key(&(peer, Purpose::Consensus))
     }
 
     /// Revokes all connections of `peer`, so that they deliver no more frames.
     pub(crate) fn revoke(&self, peer: NodeId) {
-        let mut waiting = self.waiting();
-        waiting.current.retain(|(from, _), _| *from != peer);
-        waiting.budgets.retain(|(from, _), _| *from != peer);
+        let mut state = self.state();
+        state.current.retain(|(from, _), _| *from != peer);
+        state.budgets.retain(|(from, _), _| *from != peer);
     }
 
     /// Moves all queued events to `items`, which must be empty. If nothing is queued, registers the task's waker.
     pub(crate) fn take(&self, items: &mut VecDeque<Item>, cx: &Context<'_>) {
-        let mut waiting = self.waiting();
-        if waiting.items.is_empty() {
-            match &mut waiting.waker {
+        let mut state = self.state();
+        if state.items.is_empty() {
+            match &mut state.waker {
                 Some(waker) => waker.clone_from(cx.waker()),
                 none => *none = Some(cx.waker().clone()),
             }
         } else {
             // Swapping reuses both allocations.
-            std::mem::swap(&mut waiting.items, items);
+            std::mem::swap(&mut state.items, items);
         }
     }
 
-    fn add(mut waiting: MutexGuard<'_, Waiting>, items: impl IntoIterator<Item = Item>) {
-        waiting.items.extend(items);
-        let waker = waiting.waker.take();
-        drop(waiting);
+    fn add(mut state: MutexGuard<'_, State>, items: impl IntoIterator<Item = Item>) {
+        state.items.extend(items);
+        let waker = state.waker.take();
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -126,8 +126,8 @@ pub(crate) struct InboxSender {
 impl InboxSender {
     /// Delivers frames. Returns `false`, and delivers nothing, if this connection was revoked.
     pub(crate) fn deliver(&self, frames: &mut Vec<Frame>) -> bool {
-        let waiting = self.inbox.waiting();
-        if waiting.current.get(&(self.from, self.purpose)) != Some(&self.connection) {
+        let state = self.inbox.state();
+        if state.current.get(&(self.from, self.purpose)) != Some(&self.connection) {
             return false;
         }
         let items = frames.drain(..).map(|frame| {
@@ -135,31 +135,31 @@ impl InboxSender {
             self.budget.held.fetch_add(bytes, Ordering::Relaxed);
             Item {
                 arrival: TransportEvent::Frame { from: self.from, frame },
-                burden: Some((Arc::clone(&self.budget), bytes)),
+                charge: Some((Arc::clone(&self.budget), bytes)),
             }
         });
-        Inbox::add(waiting, items);
+        Inbox::add(state, items);
         true
     }
 
     /// Waits until the budget has free capacity.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn capacity(&self) {
         loop {
-            let room = self.budget.room.notified(); // registered before the check, so that no notification is lost
+            let capacity = self.budget.capacity.notified(); // registered before the check, so that no notification is lost
             if !self.budget.is_spent(self.budget.held.load(Ordering::Acquire)) {
                 return;
             }
-            room.await;
+            capacity.await;
         }
     }
 }
 
 impl Drop for InboxSender {
     fn drop(&mut self) {
-        let mut waiting = self.inbox.waiting();
+        let mut state = self.inbox.state();
         let key = (self.from, self.purpose);
-        if waiting.current.get(&key) == Some(&self.connection) {
-            waiting.current.remove(&key);
+        if state.current.get(&key) == Some(&self.connection) {
+            state.current.remove(&key);
         }
     }
 }
@@ -169,7 +169,7 @@ impl Drop for InboxSender {
 struct Budget {
     held: AtomicUsize,
     bytes_max: usize,
-    room: Notify,
+    capacity: Notify,
 }
 
 impl Budget {
@@ -177,10 +177,10 @@ impl Budget {
         held >= self.bytes_max
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         let before = self.held.fetch_sub(bytes, Ordering::Release);
         if self.is_spent(before) && !self.is_spent(before - bytes) {
-            self.room.notify_waiters(); // an older connection may be waiting too
+            self.capacity.notify_waiters(); // an older connection may be waiting too
         }
     }
 }

@@ -63,6 +63,7 @@ mod acceptor;
 mod backoff;
 mod batch;
 mod close_reason;
+mod compat;
 mod config;
 mod decoder;
 mod dialer;
@@ -77,7 +78,6 @@ mod idle_timer;
 mod inbox;
 mod links;
 mod log_throttle;
-mod options;
 mod outbox;
 mod peer_addresses;
 mod peer_processes;
@@ -92,9 +92,11 @@ mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "a released name")]
+pub use compat::Options;
 pub use config::TcpConfig;
 pub use credentials::Secret;
-pub use options::Options;
 pub use peers::Peers;
 pub use resolver::Resolver;
 pub use tcp::{Listener, Tcp};

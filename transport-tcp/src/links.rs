@@ -83,8 +83,8 @@ impl Links {
         }
         self.registry.add(peer);
         let addresses = Arc::new(addresses);
-        let consensus = Arc::new(Outbox::new(&self.registry.options));
-        let bulk = Arc::new(Outbox::new(&self.registry.options));
+        let consensus = Arc::new(Outbox::new(&self.registry.config));
+        let bulk = Arc::new(Outbox::new(&self.registry.config));
         let mut dial = |purpose, outbox: &Arc<Outbox>| {
             let dialer = Dialer {
                 registry: Arc::clone(&self.registry),
@@ -135,7 +135,7 @@ impl Links {
             peer: *peer,
             address: link.addresses.address(),
             reach: link.consensus.reach(),
-            calls: self.registry.inbox.hears(*peer),
+            calls: self.registry.inbox.has_inbound(*peer),
             refusal: self.registry.refusal(*peer).or_else(|| link.addresses.problem().map(problem)),
         };
         self.by_peer.iter().map(connection).collect()

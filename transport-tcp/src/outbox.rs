@@ -14,12 +14,12 @@ const FRAME_COST_BYTES: usize = HEADER_BYTES + size_of::<Frame>();
 const LANES: usize = 3;
 /// Minimum capacity of the control lane, so that a large message does not displace the other messages of the same engine step.
 const CONTROL_QUEUE_BYTES_MIN: usize = 64 << 10;
-const LANES_BY_URGENCY: [Lane; LANES] = [Lane::Control, Lane::Data, Lane::Bulk];
+const LANES_BY_PRIORITY: [Lane; LANES] = [Lane::Control, Lane::Data, Lane::Bulk];
 
 /// The send queues between the node and a dialer: 1 queue per lane, bounded in bytes.
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    waiting: Mutex<Waiting>,
+    state: Mutex<State>,
     /// Notified when an empty outbox gets its first frame.
     ready: Notify,
     bytes_max: [usize; LANES],
@@ -27,7 +27,7 @@ pub(crate) struct Outbox {
 
 /// The mutable state of an [`Outbox`].
 #[derive(Debug)]
-struct Waiting {
+struct State {
     lanes: [Queue; LANES],
     ping: bool,
     /// The connection state. Frames are queued until the first attempt to connect has ended. While the peer is unreachable, frames are
@@ -43,27 +43,27 @@ struct Queue {
     bytes: usize,
 }
 
-impl Waiting {
+impl State {
     fn is_empty(&self) -> bool {
         !self.ping && self.lanes.iter().all(|lane| lane.frames.is_empty())
     }
 }
 
 impl Outbox {
-    pub(crate) fn new(options: &TcpConfig) -> Self {
-        let waiting = Waiting {
+    pub(crate) fn new(config: &TcpConfig) -> Self {
+        let state = State {
             lanes: Default::default(),
             ping: false,
             reach: ConnectionState::Untried,
             frame_bytes_max: MESSAGE_BYTES_MAX,
         };
         Self {
-            waiting: Mutex::new(waiting),
+            state: Mutex::new(state),
             ready: Notify::new(),
             bytes_max: [
-                options.control_queue_bytes_max.max(CONTROL_QUEUE_BYTES_MIN),
-                options.data_queue_bytes_max,
-                options.bulk_queue_bytes_max,
+                config.control_queue_bytes_max.max(CONTROL_QUEUE_BYTES_MIN),
+                config.data_queue_bytes_max,
+                config.bulk_queue_bytes_max,
             ],
         }
     }
@@ -71,23 +71,23 @@ impl Outbox {
     /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait for a response. The node may still consider
     /// the peer reachable, because a frame arrived after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
     pub(crate) fn try_push(&self, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let mut waiting = self.waiting();
-        if frame.len() > waiting.frame_bytes_max {
+        let mut state = self.state();
+        if frame.len() > state.frame_bytes_max {
             return Err(SendError::TooLarge);
         }
-        if waiting.reach == ConnectionState::Closed {
+        if state.reach == ConnectionState::Closed {
             return Err(SendError::Unreachable);
         }
-        let queue = &mut waiting.lanes[lane as usize];
+        let queue = &mut state.lanes[lane as usize];
         let bytes = queue.bytes + FRAME_COST_BYTES + frame.len();
         // An empty queue accepts any frame of valid size; otherwise a large frame could never be sent.
         if bytes > self.bytes_max[lane as usize] && !queue.frames.is_empty() {
             return Err(SendError::Full);
         }
         queue.bytes = bytes;
-        let was_empty = waiting.is_empty();
-        waiting.lanes[lane as usize].frames.push_back(frame);
-        drop(waiting);
+        let was_empty = state.is_empty();
+        state.lanes[lane as usize].frames.push_back(frame);
+        drop(state);
         if was_empty {
             self.ready.notify_one();
         }
@@ -95,13 +95,13 @@ impl Outbox {
     }
 
     pub(crate) fn request_ping(&self) {
-        self.waiting().ping = true;
+        self.state().ping = true;
         self.ready.notify_one();
     }
 
     /// Waits until a frame or a ping is queued.
     pub(crate) async fn filled(&self) {
-        while self.waiting().is_empty() {
+        while self.state().is_empty() {
             self.ready.notified().await;
         }
     }
@@ -109,10 +109,10 @@ impl Outbox {
     /// Waits until the outbox is not empty, and takes frames in priority order until `bytes_max` is reached. Returns whether a ping is due.
     pub(crate) async fn take(&self, frames: &mut Vec<(Lane, Frame)>, bytes_max: usize) -> bool {
         self.filled().await;
-        let mut waiting = self.waiting();
+        let mut state = self.state();
         let mut bytes = 0;
-        for lane in LANES_BY_URGENCY {
-            let queue = &mut waiting.lanes[lane as usize];
+        for lane in LANES_BY_PRIORITY {
+            let queue = &mut state.lanes[lane as usize];
             while bytes < bytes_max
                 && let Some(frame) = queue.frames.pop_front()
             {
@@ -122,40 +122,40 @@ impl Outbox {
                 frames.push((lane, frame));
             }
         }
-        std::mem::take(&mut waiting.ping)
+        std::mem::take(&mut state.ping)
     }
 
     /// Marks the peer as reachable, with its frame size limit. Drops the queued frames that exceed the limit.
     pub(crate) fn open(&self, frame_bytes_max: usize) {
-        let mut waiting = self.waiting();
-        waiting.reach = ConnectionState::Open;
-        waiting.frame_bytes_max = frame_bytes_max;
-        for queue in &mut waiting.lanes {
+        let mut state = self.state();
+        state.reach = ConnectionState::Open;
+        state.frame_bytes_max = frame_bytes_max;
+        for queue in &mut state.lanes {
             queue.frames.retain(|frame| frame.len() <= frame_bytes_max);
             queue.bytes = queue.frames.iter().map(|frame| FRAME_COST_BYTES + frame.len()).sum();
         }
     }
 
     pub(crate) fn clear(&self) {
-        let mut waiting = self.waiting();
-        waiting.ping = false;
-        waiting.lanes = Default::default();
+        let mut state = self.state();
+        state.ping = false;
+        state.lanes = Default::default();
     }
 
     /// Drops all queued frames and refuses new frames until [`open`](Self::open). Returns `false` if the outbox was already closed.
     pub(crate) fn close(&self) -> bool {
-        let before = std::mem::replace(&mut self.waiting().reach, ConnectionState::Closed);
+        let before = std::mem::replace(&mut self.state().reach, ConnectionState::Closed);
         self.clear();
         before != ConnectionState::Closed
     }
 
     pub(crate) fn reach(&self) -> ConnectionState {
-        self.waiting().reach
+        self.state().reach
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

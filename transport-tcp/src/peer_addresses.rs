@@ -129,14 +129,14 @@ impl PeerAddresses {
     }
 
     /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has lasted for `report_after`.
-    pub(crate) fn note_outage(&self, reason: String, patience: Duration) -> bool {
+    pub(crate) fn record_outage(&self, reason: String, report_after: Duration) -> bool {
         let mut contact = self.contact();
         let new = || Outage { since: Instant::now(), reason: Arc::default(), is_reported: false };
         let outage = contact.outage.get_or_insert_with(new);
         outage.reason = reason.into();
-        let is_news = !outage.is_reported && outage.since.elapsed() >= patience;
-        outage.is_reported |= is_news;
-        is_news
+        let should_report = !outage.is_reported && outage.since.elapsed() >= report_after;
+        outage.is_reported |= should_report;
+        should_report
     }
 
     /// Returns the reason for the current outage, if the outage was reported.

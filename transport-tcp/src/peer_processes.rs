@@ -32,7 +32,7 @@ impl PeerProcess {
     }
 
     /// Records data received after the handshake, which proves that the process was alive when this node responded to its hello.
-    pub(crate) fn sent_a_frame(&self) {
+    pub(crate) fn record_frame(&self) {
         self.has_sent.store(true, Ordering::Relaxed);
     }
 }

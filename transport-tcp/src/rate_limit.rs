@@ -14,12 +14,12 @@ const BURST: Duration = Duration::from_millis(20);
 pub(crate) struct RateLimit {
     bytes_per_second: u64,
     /// The time at which the bytes written so far have drained at the configured rate.
-    paid_until: Instant,
+    drained_at: Instant,
 }
 
 impl RateLimit {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second: bytes_per_second.max(1), paid_until: Instant::now() }
+        Self { bytes_per_second: bytes_per_second.max(1), drained_at: Instant::now() }
     }
 
     /// Returns the maximum size of the next write.
@@ -30,9 +30,9 @@ impl RateLimit {
 
     /// Waits until the next write is allowed. Returns whether a wait was needed.
     pub(crate) async fn wait(&self) -> bool {
-        let is_early = self.paid_until > Instant::now();
+        let is_early = self.drained_at > Instant::now();
         if is_early {
-            sleep_until(self.paid_until).await;
+            sleep_until(self.drained_at).await;
         }
         is_early
     }
@@ -40,8 +40,8 @@ impl RateLimit {
     /// Charges `bytes` that were written.
     pub(crate) fn spend(&mut self, bytes: usize) {
         let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
-        let begin = self.paid_until.max(Instant::now() - BURST);
-        self.paid_until = begin + Duration::from_nanos(nanos);
+        let begin = self.drained_at.max(Instant::now() - BURST);
+        self.drained_at = begin + Duration::from_nanos(nanos);
     }
 }
 

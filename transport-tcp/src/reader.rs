@@ -30,7 +30,7 @@ pub(crate) struct Reader {
     encoder: FrameEncoder,
     decoder: Decoder,
     inbox_sender: InboxSender,
-    silence_max: Duration,
+    idle_timeout: Duration,
     /// Decoded frames, to be delivered together.
     frames: Vec<Frame>,
 }
@@ -44,8 +44,8 @@ impl Reader {
         registry: &Arc<Registry>,
     ) -> Self {
         let Handshake { peer, purpose, encoder, decoder, .. } = handshake;
-        let inbox_sender = registry.inbox.inbox_sender(peer, purpose, registry.options.inbox_bytes_max);
-        let (silence_max, registry) = (registry.options.silence_max, Arc::clone(registry));
+        let inbox_sender = registry.inbox.inbox_sender(peer, purpose, registry.config.inbox_bytes_max);
+        let (idle_timeout, registry) = (registry.config.silence_max, Arc::clone(registry));
         Self {
             registry,
             socket,
@@ -54,14 +54,14 @@ impl Reader {
             encoder,
             decoder,
             inbox_sender,
-            silence_max,
+            idle_timeout,
             frames: Vec::new(),
         }
     }
 
     pub(crate) async fn run(mut self) {
         match self.read().await {
-            close_reason @ (CloseReason::Frame(_) | CloseReason::Silent { .. }) => {
+            close_reason @ (CloseReason::Frame(_) | CloseReason::IdleTimeout { .. }) => {
                 self.registry.closed(self.peer, close_reason.name(), &close_reason);
             }
             close_reason => debug!(peer = %self.peer, reason = %close_reason, "closed a connection"),
@@ -70,7 +70,7 @@ impl Reader {
 
     async fn read(&mut self) -> CloseReason {
         let idle = IdleTimer::default();
-        let mut too_silent = pin!(idle.exceeds(self.silence_max, || {}));
+        let mut idle_timeout_expired = pin!(idle.exceeds(self.idle_timeout, || {}));
         loop {
             if let Err(close_reason) = self.deliver().await {
                 return close_reason;
@@ -82,11 +82,11 @@ impl Reader {
                     Ok(0) => return CloseReason::Closed,
                     Ok(_) => {
                         idle.reset();
-                        self.process.sent_a_frame();
+                        self.process.record_frame();
                     }
                     Err(error) => return error.into(),
                 },
-                () = &mut too_silent => return CloseReason::Silent { silence_max: self.silence_max },
+                () = &mut idle_timeout_expired => return CloseReason::IdleTimeout { idle_timeout: self.idle_timeout },
             }
         }
     }
@@ -97,7 +97,7 @@ impl Reader {
             match self.decoder.next() {
                 Ok(Some((Kind::Message, frame))) => self.frames.push(frame),
                 Ok(Some((Kind::Ping, _))) => self.answer_ping().await?,
-                Ok(Some((kind, _))) => break Err(FrameError::OutOfPlace { kind }),
+                Ok(Some((kind, _))) => break Err(FrameError::Unexpected { kind }),
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
             }
@@ -107,20 +107,20 @@ impl Reader {
             return Err(CloseReason::Superseded);
         }
         decoded?;
-        self.inbox_sender.room().await;
+        self.inbox_sender.capacity().await;
         Ok(())
     }
 
     async fn answer_ping(&mut self) -> Result<(), CloseReason> {
-        let pong = self.encoder.whole(Kind::Pong, Bytes::new());
-        let silence_max = self.silence_max;
+        let pong = self.encoder.encode_frame(Kind::Pong, Bytes::new());
+        let idle_timeout = self.idle_timeout;
         let write = async {
             self.socket.write_all(&pong).await?;
             self.socket.flush().await
         };
-        match timeout(silence_max, write).await {
+        match timeout(idle_timeout, write).await {
             Ok(written) => Ok(written?),
-            Err(_) => Err(CloseReason::Silent { silence_max }),
+            Err(_) => Err(CloseReason::IdleTimeout { idle_timeout }),
         }
     }
 }

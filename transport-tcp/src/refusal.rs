@@ -121,6 +121,6 @@ pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
 
 /// Decodes a refusal into its code and text. The text is untrusted, so control characters, which could garble a log or a terminal, are removed.
 pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<(u8, String), FrameError> {
-    let (&code, words) = bytes.split_first().ok_or(FrameError::Malformed { what: "refusal" })?;
-    Ok((code, String::from_utf8_lossy(words).chars().filter(|c| !c.is_control()).collect()))
+    let (&code, text) = bytes.split_first().ok_or(FrameError::Malformed { what: "refusal" })?;
+    Ok((code, String::from_utf8_lossy(text).chars().filter(|c| !c.is_control()).collect()))
 }

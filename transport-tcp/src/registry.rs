@@ -26,23 +26,23 @@ const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
 const REPORTS_OF_LISTENER_MAX: usize = 8;
 /// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
-const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The node's identity, configuration and knowledge of its peers, shared by all tasks of a transport.
 #[derive(Debug)]
 pub(crate) struct Registry {
     pub(crate) identity: Identity,
-    pub(crate) options: TcpConfig,
+    pub(crate) config: TcpConfig,
     pub(crate) security: Security,
     pub(crate) inbox: Arc<Inbox>,
     /// The port that this node listens on.
     port: u16,
-    memory: Mutex<Memory>,
+    state: Mutex<State>,
 }
 
 /// The mutable state of a [`Registry`].
 #[derive(Debug)]
-struct Memory {
+struct State {
     /// Each peer, with the last refusal between it and this node, unless they have connected since.
     peers: BTreeMap<NodeId, Option<PeerRefusal>>,
     /// Refusals between this node and its peers, by reason.
@@ -56,7 +56,7 @@ struct Memory {
     /// Closed connections of peers, by cause.
     closings: LogThrottle<(NodeId, &'static str)>,
     /// Peers whose process was admitted again after another process had replaced it.
-    returns: LogThrottle<NodeId>,
+    readmissions: LogThrottle<NodeId>,
     processes: HashMap<NodeId, PeerProcesses>,
     /// The address of each peer's most recently admitted process.
     admitted_from: HashMap<NodeId, Arc<str>>,
@@ -70,26 +70,27 @@ struct Memory {
 
 impl Registry {
     pub(crate) fn new(
-        (identity, port): (Identity, u16),
-        options: TcpConfig,
+        identity: Identity,
+        port: u16,
+        config: TcpConfig,
         security: Security,
         inbox: Arc<Inbox>,
     ) -> Self {
-        let memory = Memory {
+        let state = State {
             peers: BTreeMap::new(),
             refusals: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             refusals_of_others: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
             callers: LogThrottle::new(REPORTS_OF_OTHERS_MAX),
             listener: LogThrottle::new(REPORTS_OF_LISTENER_MAX),
             closings: LogThrottle::new(REPORTS_OF_PEERS_MAX),
-            returns: LogThrottle::new(REPORTS_OF_PEERS_MAX),
+            readmissions: LogThrottle::new(REPORTS_OF_PEERS_MAX),
             processes: HashMap::new(),
             admitted_from: HashMap::new(),
             dialled: HashMap::new(),
             incarnations: HashMap::new(),
             stores: HashMap::new(),
         };
-        Self { identity, options, security, inbox, port, memory: Mutex::new(memory) }
+        Self { identity, config, security, inbox, port, state: Mutex::new(state) }
     }
 
     /// Builds this node's hello for a connection with `to`.
@@ -132,9 +133,9 @@ impl Registry {
     /// so only a probe of that process distinguishes them. Returns `None` without a probe if the probe cannot affect the admission.
     async fn running_original(&self, theirs: &Hello) -> Option<Arc<DialledProcess>> {
         let dialled = {
-            let memory = self.memory();
-            let dialled = memory.dialled.get(&theirs.from).filter(|dialled| dialled.store == theirs.store)?;
-            let processes = memory.processes.get(&theirs.from);
+            let state = self.state();
+            let dialled = state.dialled.get(&theirs.from).filter(|dialled| dialled.store == theirs.store)?;
+            let processes = state.processes.get(&theirs.from);
             let needs_probe = if dialled.incarnation == theirs.incarnation {
                 processes.is_some_and(|processes| processes.have_replaced(theirs.incarnation))
             } else {
@@ -142,7 +143,7 @@ impl Registry {
             };
             needs_probe.then(|| Arc::clone(dialled))?
         };
-        let wait_max = PROBE_WAIT_MAX.min(self.options.handshake_wait_max / 2);
+        let wait_max = PROBE_TIMEOUT.min(self.config.handshake_wait_max / 2);
         dialled.is_running(wait_max).await.then_some(dialled)
     }
 
@@ -154,18 +155,17 @@ impl Registry {
         is_original: bool,
     ) -> Result<Arc<PeerProcess>, Refusal> {
         let peer = theirs.from;
-        let mut memory = self.memory();
+        let mut state = self.state();
         let (incarnation, store) = (theirs.incarnation, theirs.store);
-        let recorded = memory.stores.get(&peer).copied();
-        let processes =
-            memory.processes.entry(peer).or_insert_with(|| PeerProcesses::new(incarnation, store));
+        let recorded = state.stores.get(&peer).copied();
+        let processes = state.processes.entry(peer).or_insert_with(|| PeerProcesses::new(incarnation, store));
         processes.set_store(recorded);
-        let returns = processes.have_replaced(incarnation);
+        let is_readmitted = processes.have_replaced(incarnation);
         if is_original {
             processes.reinstate(incarnation);
         }
         let Some(process) = processes.admit(incarnation, store) else {
-            let admitted = memory.admitted_from.get(&peer).cloned().unwrap_or_default();
+            let admitted = state.admitted_from.get(&peer).cloned().unwrap_or_default();
             return Err(Refusal::SecondProcess {
                 me: self.identity.node,
                 node: peer,
@@ -173,14 +173,14 @@ impl Registry {
                 refused: address,
             });
         };
-        memory.admitted_from.insert(peer, address);
-        memory.peers.entry(peer).and_modify(|refusal| *refusal = None);
-        if let Some(known) = memory.incarnations.get(&peer).filter(|_| !returns) {
+        state.admitted_from.insert(peer, address);
+        state.peers.entry(peer).and_modify(|refusal| *refusal = None);
+        if let Some(known) = state.incarnations.get(&peer).filter(|_| !is_readmitted) {
             known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
         }
         // A single return may be a delayed hello. Two processes that keep replacing each other must be reported.
-        let report = if returns { memory.returns.may_log(peer) } else { None };
-        drop(memory);
+        let report = if is_readmitted { state.readmissions.may_log(peer) } else { None };
+        drop(state);
         if let Some(withheld) = report {
             let reason = "another process with this node id had replaced it, and is gone; if this continues, there are two";
             warn!(%peer, reason, withheld, "peer reconnected");
@@ -191,7 +191,7 @@ impl Registry {
     /// Records a refusal in either direction between this node and `peer`. The refusal shows in the status, and is reported to the node at
     /// growing intervals.
     pub(crate) fn refused(&self, peer: NodeId, code: u8, reason: &str) {
-        if let Some(refusal) = self.memory().peers.get_mut(&peer) {
+        if let Some(refusal) = self.state().peers.get_mut(&peer) {
             *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
         }
         self.report_refusal(peer, code, reason);
@@ -199,14 +199,14 @@ impl Registry {
 
     /// Reports a refusal to the node at growing intervals, without changing the status of the connection to `peer`.
     pub(crate) fn report_refusal(&self, peer: NodeId, code: u8, reason: &str) {
-        let mut memory = self.memory();
+        let mut state = self.state();
         let subject = (peer, code);
-        let report = if memory.peers.contains_key(&peer) {
-            memory.refusals.may_log(subject)
+        let report = if state.peers.contains_key(&peer) {
+            state.refusals.may_log(subject)
         } else {
-            memory.refusals_of_others.may_log(subject)
+            state.refusals_of_others.may_log(subject)
         };
-        drop(memory);
+        drop(state);
         let Some(withheld) = report else {
             debug!(%peer, reason, "still refused");
             return;
@@ -217,7 +217,7 @@ impl Registry {
 
     /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
     pub(crate) fn dropped(&self, address: SocketAddr, cause: &'static str, reason: &dyn Display) {
-        let report = self.memory().callers.may_log((address.ip(), cause));
+        let report = self.state().callers.may_log((address.ip(), cause));
         if let Some(withheld) = report {
             warn!(%address, %reason, withheld, "refused a connection");
         } else {
@@ -227,7 +227,7 @@ impl Registry {
 
     /// Logs a listener error that no single connection causes. Throttled per cause.
     pub(crate) fn listener_problem(&self, cause: &'static str, reason: &dyn Display) {
-        let report = self.memory().listener.may_log(cause);
+        let report = self.state().listener.may_log(cause);
         if let Some(withheld) = report {
             warn!(%reason, withheld, "listener error");
         } else {
@@ -237,7 +237,7 @@ impl Registry {
 
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
     pub(crate) fn caller_refused(&self, address: SocketAddr, cause: &'static str, reason: String) {
-        let report = self.memory().callers.may_log((address.ip(), cause));
+        let report = self.state().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
             debug!(%address, reason, "still refused");
             return;
@@ -248,7 +248,7 @@ impl Registry {
 
     /// Logs that a peer's connection was closed because of an error. Throttled per peer and cause.
     pub(crate) fn closed(&self, peer: NodeId, cause: &'static str, reason: &dyn Display) {
-        let report = self.memory().closings.may_log((peer, cause));
+        let report = self.state().closings.may_log((peer, cause));
         if let Some(withheld) = report {
             warn!(%peer, %reason, withheld, "closed a connection");
         } else {
@@ -258,26 +258,26 @@ impl Registry {
 
     /// Records that `peer` accepted this node, which clears the last refusal.
     pub(crate) fn accepted(&self, peer: NodeId) {
-        self.memory().peers.entry(peer).and_modify(|refusal| *refusal = None);
+        self.state().peers.entry(peer).and_modify(|refusal| *refusal = None);
     }
 
     /// Records the process that responds at the peer's address.
     pub(crate) fn set_dialled(&self, peer: NodeId, process: Arc<DialledProcess>) {
-        self.memory().dialled.insert(peer, process);
+        self.state().dialled.insert(peer, process);
     }
 
     pub(crate) fn add(&self, peer: NodeId) {
-        self.memory().peers.entry(peer).or_default();
+        self.state().peers.entry(peer).or_default();
     }
 
     /// Returns a receiver that changes whenever a new incarnation of `peer` connects.
-    pub(crate) fn starts_of(&self, peer: NodeId) -> watch::Receiver<Option<Incarnation>> {
-        self.memory().incarnations.entry(peer).or_default().subscribe()
+    pub(crate) fn watch_incarnations(&self, peer: NodeId) -> watch::Receiver<Option<Incarnation>> {
+        self.state().incarnations.entry(peer).or_default().subscribe()
     }
 
     /// Sets the store ID that the membership records for `member`, if any.
     pub(crate) fn set_store(&self, member: NodeId, store: Option<StoreId>) {
-        let stores = &mut self.memory().stores;
+        let stores = &mut self.state().stores;
         match store {
             Some(store) => drop(stores.insert(member, store)),
             None => drop(stores.remove(&member)),
@@ -285,25 +285,25 @@ impl Registry {
     }
 
     pub(crate) fn remove(&self, peer: NodeId) {
-        let mut memory = self.memory();
-        memory.peers.remove(&peer);
-        memory.processes.remove(&peer);
-        memory.admitted_from.remove(&peer);
-        memory.dialled.remove(&peer);
-        memory.incarnations.remove(&peer);
+        let mut state = self.state();
+        state.peers.remove(&peer);
+        state.processes.remove(&peer);
+        state.admitted_from.remove(&peer);
+        state.dialled.remove(&peer);
+        state.incarnations.remove(&peer);
     }
 
     pub(crate) fn knows(&self, peer: NodeId) -> bool {
-        self.memory().peers.contains_key(&peer)
+        self.state().peers.contains_key(&peer)
     }
 
     /// Returns the last refusal between this node and `peer`, unless they have connected since.
     pub(crate) fn refusal(&self, peer: NodeId) -> Option<PeerRefusal> {
-        self.memory().peers.get(&peer)?.clone()
+        self.state().peers.get(&peer)?.clone()
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // A panic cannot leave the state half-changed, so poisoning is ignored.
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

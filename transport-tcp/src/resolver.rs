@@ -40,7 +40,7 @@ impl Resolver for System {
         let address = address.to_string();
         match address.parse() {
             Ok(number) => Ok(vec![number]),
-            Err(_) => ask(address, |name| Ok(name.to_socket_addrs()?.collect())).await,
+            Err(_) => shared_lookup(address, |name| Ok(name.to_socket_addrs()?.collect())).await,
         }
     }
 }
@@ -54,7 +54,10 @@ type Lookups = BTreeMap<String, Vec<oneshot::Sender<Answer>>>;
 static LOOKUPS: Mutex<Lookups> = Mutex::new(BTreeMap::new());
 
 /// Looks up `name` on a new thread, or joins the lookup of `name` that is already in progress.
-async fn ask(name: String, look_up: fn(&str) -> io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
+async fn shared_lookup(
+    name: String,
+    look_up: fn(&str) -> io::Result<Vec<SocketAddr>>,
+) -> io::Result<Vec<SocketAddr>> {
     let (sender, answer) = oneshot::channel();
     let is_first = {
         let mut lookups = lookups();
@@ -78,7 +81,7 @@ async fn ask(name: String, look_up: fn(&str) -> io::Result<Vec<SocketAddr>>) -> 
         }
     }
     match answer.await {
-        Ok(found) => found.map_err(|(kind, words)| io::Error::new(kind, words)),
+        Ok(found) => found.map_err(|(kind, text)| io::Error::new(kind, text)),
         Err(_) => Err(io::Error::other("no thread could be started to look the name up")),
     }
 }
@@ -103,39 +106,39 @@ mod tests {
     use super::*;
 
     /// Generous timeout, which only a failing test reaches.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     /// Blocks `hanging_lookup` while locked, like a name server that does not respond.
-    static LET_GO: Mutex<()> = Mutex::new(());
+    static LOOKUP_GATE: Mutex<()> = Mutex::new(());
     static LOOKUP_COUNT: AtomicUsize = AtomicUsize::new(0);
 
-    fn silent(_: &str) -> io::Result<Vec<SocketAddr>> {
+    fn hanging_lookup(_: &str) -> io::Result<Vec<SocketAddr>> {
         LOOKUP_COUNT.fetch_add(1, Ordering::Relaxed);
-        let _let_go = LET_GO.lock().unwrap_or_else(PoisonError::into_inner);
+        let _gate = LOOKUP_GATE.lock().unwrap_or_else(PoisonError::into_inner);
         "127.0.0.1:7".parse().map(|address| vec![address]).map_err(io::Error::other)
     }
 
     #[test]
     fn hanging_lookup_is_shared_and_does_not_block_shutdown() {
-        let held = LET_GO.lock().unwrap();
+        let held = LOOKUP_GATE.lock().unwrap();
         let (ended, end) = mpsc::channel();
         thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 for _ in 0..5 {
-                    let asked = ask("silent".to_owned(), silent);
+                    let asked = shared_lookup("silent".to_owned(), hanging_lookup);
                     tokio::time::timeout(Duration::from_millis(5), asked).await.unwrap_err();
                 }
             });
             drop(runtime);
             ended.send(()).unwrap();
         });
-        end.recv_timeout(PATIENCE).expect("the runtime ends");
+        end.recv_timeout(TIMEOUT).expect("the runtime ends");
         let waiting = lookups()["silent"].len();
         assert_eq!(waiting, 1, "of the callers that have gone, only the last is still there");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let found = runtime.block_on(async {
-            let mut late = pin!(ask("silent".to_owned(), silent));
+            let mut late = pin!(shared_lookup("silent".to_owned(), hanging_lookup));
             tokio::time::timeout(Duration::ZERO, &mut late).await.unwrap_err();
             drop(held);
             late.await.unwrap()

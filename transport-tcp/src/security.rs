@@ -59,14 +59,15 @@ impl Security {
         &self,
         stream: TcpStream,
         identity: &Identity,
-        peer: (NodeId, &str),
+        peer: NodeId,
+        address: &str,
     ) -> Result<Socket, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let stream = tls.call(stream, &identity.cluster, identity.node, peer).await?;
+            let stream = tls.call(stream, &identity.cluster, identity.node, peer, address).await?;
             return Ok(Socket::Tls(stream));
         }
-        let _ = (identity, peer);
+        let _ = (identity, peer, address);
         Ok(Socket::Plain(stream))
     }
 

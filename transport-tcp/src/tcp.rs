@@ -21,7 +21,6 @@ use crate::acceptor::Acceptor;
 use crate::config::TcpConfig;
 use crate::inbox::{Inbox, Item};
 use crate::links::Links;
-use crate::options::Options;
 use crate::peers::Peers;
 use crate::registry::Registry;
 use crate::resolver::{Resolver, System};
@@ -33,7 +32,7 @@ use crate::tls::Tls;
 #[derive(Debug)]
 pub struct Tcp {
     me: NodeId,
-    options: TcpConfig,
+    config: TcpConfig,
     local_addr: SocketAddr,
     /// `None` once the transport is attached.
     listener: Option<std::net::TcpListener>,
@@ -91,12 +90,7 @@ impl Tcp {
     /// Sets limits and timeouts. Without effect once attached.
     #[must_use]
     pub fn with_config(self, config: TcpConfig) -> Self {
-        Self { options: config, ..self }
-    }
-
-    #[must_use]
-    pub fn with_options(self, options: Options) -> Self {
-        self.with_config(options.into())
+        Self { config, ..self }
     }
 
     /// Accepts only nodes that know `secret`. Without effect once attached.
@@ -160,7 +154,7 @@ impl Transport for Tcp {
                 identity.node
             )));
         }
-        self.options.check()?;
+        self.config.check()?;
         self.security.attach(identity)?;
         self.check_peers()?;
         let Ok(runtime) = Handle::try_current() else {
@@ -177,10 +171,11 @@ impl Transport for Tcp {
         };
         let listener = TcpListener::from_std(listener)
             .map_err(|error| TransportError(format!("cannot listen on {}: {error}", self.local_addr)))?;
-        let (options, security) = (self.options.clone(), self.security.clone());
+        let (config, security) = (self.config.clone(), self.security.clone());
         let registry = Arc::new(Registry::new(
-            (identity.clone(), self.local_addr.port()),
-            options,
+            identity.clone(),
+            self.local_addr.port(),
+            config,
             security,
             Arc::clone(&self.inbox),
         ));
@@ -207,7 +202,7 @@ impl Transport for Tcp {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        self.options.frame_bytes_max
+        self.config.frame_bytes_max
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
@@ -304,7 +299,7 @@ impl Listener {
     pub fn with_peers(self, me: impl Into<NodeId>, peers: impl Into<Peers>) -> Tcp {
         Tcp {
             me: me.into(),
-            options: TcpConfig::default(),
+            config: TcpConfig::default(),
             local_addr: self.local_addr,
             listener: Some(self.listener),
             security: Security::default(),

@@ -159,7 +159,8 @@ impl Tls {
         stream: TcpStream,
         cluster: &ClusterName,
         me: NodeId,
-        (peer, address): (NodeId, &str),
+        peer: NodeId,
+        address: &str,
     ) -> Result<Box<TlsStream<TcpStream>>, CloseReason> {
         let name = if self.names_hosts { host_name(address) } else { server_name(cluster, peer) };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
@@ -240,7 +241,7 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
 }
 
 /// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
-pub(crate) fn complaint(error: &io::Error, me: NodeId, address: SocketAddr) -> Option<String> {
+pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: SocketAddr) -> Option<String> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
             let remedy = "it must show one that the cluster's authority has signed";

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Generous timeout, which only a failing test reaches.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn held_bytes() -> usize {
     let stats = ALLOCATOR.stats();
@@ -40,7 +40,7 @@ fn attach(listener: Listener, node: u64, peers: [(u64, std::net::SocketAddr); 2]
 
 async fn next_frame(tcp: &mut Tcp) -> Frame {
     loop {
-        let next = timeout(PATIENCE, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("something arrives");
+        let next = timeout(TIMEOUT, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("something arrives");
         if let TransportEvent::Frame { frame, .. } = next {
             return frame;
         }

@@ -17,7 +17,7 @@ fn decoder() -> Decoder {
 }
 
 /// Returns the header of a first frame that claims a head and a body of these lengths.
-fn claiming(version: u8, kind: Kind, (head_len, body_len): (u32, u32)) -> Header {
+fn claiming(version: u8, kind: Kind, head_len: u32, body_len: u32) -> Header {
     let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
     Header { version, kind, flags: 1, lane: 0, head_len, body_len, group, sequence, payload_checksum }
 }
@@ -103,7 +103,7 @@ proptest! {
             }
             decoder.bytes.extend_from_slice(&bytes);
             let _ = drain(&mut decoder);
-            decoder.make_room();
+            decoder.reserve();
             prop_assert!(decoder.bytes.capacity() <= bytes.len() + 2 * READ_BYTES);
         }
     }
@@ -126,7 +126,7 @@ fn any_flipped_bit_is_detected() {
 
 #[test]
 fn oversized_length_fails_before_allocation() {
-    let header = claiming(1, Kind::Message, (u32::MAX, u32::MAX));
+    let header = claiming(1, Kind::Message, u32::MAX, u32::MAX);
     let mut decoder = decoder();
     decoder.bytes.extend_from_slice(&header.encode());
     let bytes = 2 * u64::from(u32::MAX);
@@ -155,14 +155,14 @@ fn payload_does_not_retain_shared_buffer() {
 /// Before the handshake a peer cannot make the node allocate more than 4 KiB, whatever lengths the peer claims.
 #[test]
 fn handshake_decoder_allocates_little_for_any_length() {
-    const ROOM_BYTES: usize = 4 << 10;
+    const CAPACITY_MAX: usize = 4 << 10;
     for claimed in [0, 1, 1_024, 1_025, 1 << 24, u32::MAX] {
         let mut decoder = Decoder::new(1_024);
-        let header = claiming(0, Kind::Hello, (claimed, 0));
+        let header = claiming(0, Kind::Hello, claimed, 0);
         decoder.feed(&header.encode());
         let too_large = matches!(decoder.next(), Err(FrameError::TooLarge { .. }));
         assert_eq!(too_large, claimed > 1_024);
         decoder.feed(&[]);
-        assert!(decoder.capacity() <= ROOM_BYTES, "{} bytes for a claim of {claimed}", decoder.capacity());
+        assert!(decoder.capacity() <= CAPACITY_MAX, "{} bytes for a claim of {claimed}", decoder.capacity());
     }
 }

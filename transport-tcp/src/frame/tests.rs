@@ -23,7 +23,7 @@ fn message_header_matches_golden_bytes() {
 
 #[test]
 fn ping_and_pong_match_golden_bytes() {
-    let bytes = |kind| hex(&FrameEncoder { version: 1, sequence: 1 }.whole(kind, Bytes::new()));
+    let bytes = |kind| hex(&FrameEncoder { version: 1, sequence: 1 }.encode_frame(kind, Bytes::new()));
     assert_eq!(bytes(Kind::Ping), "71460104000000000000000000000000000000000100000000000000219abb99");
     assert_eq!(bytes(Kind::Pong), "71460105000000000000000000000000000000000100000000000000bc518fb7");
 }
@@ -31,7 +31,7 @@ fn ping_and_pong_match_golden_bytes() {
 #[test]
 fn sequence_number_wraps_around() {
     let mut encoder = FrameEncoder { version: 1, sequence: u32::MAX };
-    encoder.whole(Kind::Ping, Bytes::new());
+    encoder.encode_frame(Kind::Ping, Bytes::new());
     assert_eq!(encoder.sequence, 0);
 }
 

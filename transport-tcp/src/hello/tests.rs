@@ -38,7 +38,7 @@ fn hello_matches_golden_bytes() {
         07 6f726368617264 04 72616674
         01000000 00000000
         0000000000000000 0000000000000000 0000000000000000 0000000000000000";
-    let bytes = FrameEncoder::new().whole(Kind::Hello, hello().encode().into());
+    let bytes = FrameEncoder::new().encode_frame(Kind::Hello, hello().encode().into());
     assert_eq!(hex(&bytes), expected.split_whitespace().collect::<String>());
 }
 
@@ -48,7 +48,7 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
     assert_eq!(hex(&hello[61..]), format!("0300000002000000{}", "ab".repeat(32)));
     let secret = Secret::new("sixteen bytes ok").unwrap();
     let proof = secret.key(false).proof(Side::Caller, &hello, b"the answer");
-    let bytes = FrameEncoder::new().whole(Kind::Proof, Bytes::copy_from_slice(&proof));
+    let bytes = FrameEncoder::new().encode_frame(Kind::Proof, Bytes::copy_from_slice(&proof));
     let expected = "
         71460006 01000000 20000000 00000000 00000000 00000000 cdc66287 b8d22b2a
         535609ec4338da5a9302fe1ea8ec448a 8b2ad233268aa35a0ee7cd70b62f685a";
@@ -59,17 +59,17 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
 fn missing_required_feature_is_refused_on_both_sides() {
     let mine = hello();
     let theirs = Hello { from: NodeId(2), to: NodeId(1), store: StoreId(2), ..hello() };
-    let secretive = theirs.clone().with_proof([1; NONCE_BYTES]);
+    let with_secret = theirs.clone().with_proof([1; NONCE_BYTES]);
     let refusal = Refusal::NoSecret { demands: NodeId(2), lacks: NodeId(1) };
-    assert_eq!(secretive.agree(&mine), Err(refusal.clone()));
-    assert_eq!(mine.agree(&secretive), Err(refusal));
+    assert_eq!(with_secret.agree(&mine), Err(refusal.clone()));
+    assert_eq!(mine.agree(&with_secret), Err(refusal));
     let newer = Hello { offers: u32::MAX, demands: 1 << 20, ..theirs };
     let refusal = Refusal::Feature { demands: NodeId(2), lacks: NodeId(1), features: 1 << 20 };
     assert_eq!(newer.agree(&mine), Err(refusal.clone()));
     assert_eq!(mine.agree(&newer), Err(refusal));
     let newer = Hello { demands: 0, ..newer };
     assert!(!newer.agree(&mine).unwrap().proofs, "what is offered and not demanded is no matter");
-    assert!(secretive.agree(&mine.with_proof([2; NONCE_BYTES])).unwrap().proofs);
+    assert!(with_secret.agree(&mine.with_proof([2; NONCE_BYTES])).unwrap().proofs);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn refusal_matches_golden_bytes() {
         refusal,
         b"\x06two processes call themselves node 1; stop one, or give it a number of its own; restart the other if it stays refused"
     );
-    let bytes = FrameEncoder::new().whole(Kind::Refusal, refusal.into());
+    let bytes = FrameEncoder::new().encode_frame(Kind::Refusal, refusal.into());
     assert_eq!(hex(&bytes[..32]), "714600020100000076000000000000000000000000000000ba23e4d61652849d");
 }
 

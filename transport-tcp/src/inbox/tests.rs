@@ -16,7 +16,7 @@ fn superseded_connection_delivers_nothing() {
     assert!(!old.deliver(&mut vec![Frame::default()]));
     assert!(new.deliver(&mut vec![Frame::default()]));
     assert!(bulk.deliver(&mut vec![Frame::default()]));
-    assert_eq!(inbox.waiting().items.len(), 4);
+    assert_eq!(inbox.state().items.len(), 4);
 }
 
 #[test]
@@ -28,13 +28,13 @@ fn reconnect_does_not_reset_budget() {
     assert!(old.deliver(&mut vec![Frame::default()]));
     let new = inbox.inbox_sender(peer, Purpose::Consensus, 1);
     let bulk = inbox.inbox_sender(peer, Purpose::Bulk, 1);
-    let (mut old_room, mut new_room) = (pin!(old.room()), pin!(new.room()));
-    assert!(old_room.as_mut().poll(&mut cx).is_pending());
-    assert!(new_room.as_mut().poll(&mut cx).is_pending(), "what the old one delivered still waits");
-    assert!(pin!(bulk.room()).poll(&mut cx).is_ready(), "another purpose has its own");
+    let (mut old_capacity, mut new_capacity) = (pin!(old.capacity()), pin!(new.capacity()));
+    assert!(old_capacity.as_mut().poll(&mut cx).is_pending());
+    assert!(new_capacity.as_mut().poll(&mut cx).is_pending(), "what the old one delivered still waits");
+    assert!(pin!(bulk.capacity()).poll(&mut cx).is_ready(), "another purpose has its own");
     let mut items = VecDeque::new();
     inbox.take(&mut items, &cx);
     items.into_iter().for_each(|item| drop(item.release()));
-    assert!(old_room.poll(&mut cx).is_ready());
-    assert!(new_room.poll(&mut cx).is_ready(), "both are woken");
+    assert!(old_capacity.poll(&mut cx).is_ready());
+    assert!(new_capacity.poll(&mut cx).is_ready(), "both are woken");
 }

@@ -40,7 +40,7 @@ fn queued_bytes_return_to_zero_after_take() {
     for _ in 0..100 {
         assert_ne!(fill(&outbox, 300), ATTEMPTS);
         take(&outbox, usize::MAX);
-        assert_eq!(outbox.waiting().lanes[Lane::Data as usize].bytes, 0);
+        assert_eq!(outbox.state().lanes[Lane::Data as usize].bytes, 0);
     }
     assert_eq!(fill(&outbox, 0), 10_000 / FRAME_COST_BYTES, "empty frames cost something too");
 }

@@ -13,7 +13,7 @@ fn new_incarnation_replaces_old_permanently() {
     assert!(processes.admit(OLD, DISK).is_some());
     let new = processes.admit(NEW, DISK).unwrap();
     assert!(processes.admit(OLD, DISK).is_none(), "the new one is connected");
-    new.sent_a_frame();
+    new.record_frame();
     drop(new);
     assert!(processes.admit(OLD, DISK).is_none(), "the new one was alive");
     assert!(processes.admit(NEW, DISK).is_some());
@@ -41,7 +41,7 @@ fn second_running_process_is_refused() {
     for process in [NEW, OLD, NEW, OLD] {
         assert!(processes.admit(process, DISK).is_some());
     }
-    processes.admit(OLD, DISK).unwrap().sent_a_frame();
+    processes.admit(OLD, DISK).unwrap().record_frame();
     assert!((0..9).all(|_| processes.admit(NEW, DISK).is_none() && processes.admit(OLD, DISK).is_some()));
 }
 
@@ -49,11 +49,11 @@ fn second_running_process_is_refused() {
 fn other_store_does_not_replace_connected_process() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     let member = processes.admit(OLD, DISK).unwrap();
-    member.sent_a_frame();
+    member.record_frame();
     assert!(processes.admit(NEW, OTHER_DISK).is_none());
     drop(member);
     let other = processes.admit(NEW, OTHER_DISK).expect("its disk may have been replaced");
-    other.sent_a_frame();
+    other.record_frame();
     assert!(processes.admit(OLD, DISK).is_none(), "one at a time");
     drop(other);
     assert!(processes.admit(OLD, DISK).is_some(), "the other one is gone");
@@ -63,7 +63,7 @@ fn other_store_does_not_replace_connected_process() {
 fn recorded_store_replaces_other_store() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     let other = processes.admit(NEW, OTHER_DISK).expect("the member is away");
-    other.sent_a_frame();
+    other.record_frame();
     assert!(processes.admit(OLD, DISK).is_none(), "no disk is recorded for this id yet");
     processes.set_store(Some(DISK));
     let member = processes.admit(OLD, DISK).expect("its disk is recorded");

@@ -23,9 +23,9 @@ const SLACK_BYTES: usize = 192 << 10;
 const CHECKSUM_AT: usize = 28;
 
 /// A seeded random number generator.
-struct Chance(Prng);
+struct Rng(Prng);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0.roll()
     }
@@ -36,38 +36,38 @@ impl Chance {
 }
 
 fn corpus() -> Vec<(String, Vec<u8>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     let read = |path: &Path| (path.file_name().unwrap().to_string_lossy().into(), fs::read(path).unwrap());
     files.iter().map(|path| read(path)).collect()
 }
 
 /// Applies a random mutation to `bytes`, possibly splicing in a part of `other`.
-fn mutate(bytes: &mut Vec<u8>, other: &[u8], chance: &mut Chance) {
-    const WORTHWHILE: [u32; 8] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0x8000_0000, u32::MAX];
-    let at = chance.below(bytes.len());
+fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
+    const EDGE_VALUES: [u32; 8] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0x8000_0000, u32::MAX];
+    let at = rng.below(bytes.len());
     let rest = bytes.len() - at;
-    match chance.below(7) {
-        0 if rest > 0 => bytes[at] ^= 1 << chance.below(8),
-        1 if rest > 0 => bytes[at] = chance.next() as u8,
+    match rng.below(7) {
+        0 if rest > 0 => bytes[at] ^= 1 << rng.below(8),
+        1 if rest > 0 => bytes[at] = rng.next() as u8,
         2 if rest >= 4 => {
-            let number = WORTHWHILE[chance.below(WORTHWHILE.len())];
+            let number = EDGE_VALUES[rng.below(EDGE_VALUES.len())];
             bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
         }
         3 => bytes.truncate(at),
-        4 => drop(bytes.drain(at..at + chance.below(rest.min(64)))),
+        4 => drop(bytes.drain(at..at + rng.below(rest.min(64)))),
         5 => {
-            let again = bytes[at..at + chance.below(rest.min(256))].to_vec();
-            let to = chance.below(bytes.len());
+            let again = bytes[at..at + rng.below(rest.min(256))].to_vec();
+            let to = rng.below(bytes.len());
             bytes.splice(to..to, again);
         }
-        _ => bytes.extend_from_slice(&other[chance.below(other.len())..]),
+        _ => bytes.extend_from_slice(&other[rng.below(other.len())..]),
     }
 }
 
 /// Corrects the checksums of all recognisable frames, so that the code behind the checks is reached.
-fn seal(bytes: &mut [u8]) {
+fn repair_checksums(bytes: &mut [u8]) {
     let mut rest = bytes;
     while rest.len() >= HEADER_BYTES && rest[..2] == MAGIC {
         let number = |at: usize| u32::from_le_bytes([rest[at], rest[at + 1], rest[at + 2], rest[at + 3]]);
@@ -101,7 +101,7 @@ fn read(bytes: &[u8], cut: usize) -> usize {
                 }
                 Kind::Refusal => {
                     let refusal = decode_refusal(&frame.head);
-                    assert!(refusal.is_err() || refusal.is_ok_and(|(_, words)| !words.contains('\n')));
+                    assert!(refusal.is_err() || refusal.is_ok_and(|(_, text)| !text.contains('\n')));
                 }
                 _ => {}
             }
@@ -133,18 +133,18 @@ fn fuzz_mutated_corpus_never_panics() {
     let corpus = corpus();
     let seconds = std::env::var("QUORATE_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     let (begin, long) = (Instant::now(), seconds.map(Duration::from_secs));
-    let (mut runs, mut frames, mut chance) = (0_u64, 0_u64, Chance(Prng(0)));
+    let (mut runs, mut frames, mut rng) = (0_u64, 0_u64, Rng(Prng(0)));
     while long.map_or(runs < SHORT_RUNS, |long| begin.elapsed() < long) {
-        chance.0 = Prng(runs); // so that a failing run is identified by its number
-        let mut bytes = corpus[chance.below(corpus.len())].1.clone();
-        let other = &corpus[chance.below(corpus.len())].1;
-        for _ in 0..=chance.below(6) {
-            mutate(&mut bytes, other, &mut chance);
+        rng.0 = Prng(runs); // so that a failing run is identified by its number
+        let mut bytes = corpus[rng.below(corpus.len())].1.clone();
+        let other = &corpus[rng.below(corpus.len())].1;
+        for _ in 0..=rng.below(6) {
+            mutate(&mut bytes, other, &mut rng);
         }
-        if !chance.next().is_multiple_of(4) {
-            seal(&mut bytes);
+        if !rng.next().is_multiple_of(4) {
+            repair_checksums(&mut bytes);
         }
-        let cut = [1, 31, 1_000, usize::MAX][chance.below(4)];
+        let cut = [1, 31, 1_000, usize::MAX][rng.below(4)];
         match catch_unwind(AssertUnwindSafe(|| read(&bytes, cut))) {
             Ok(read) => frames += read as u64,
             Err(panic) => {

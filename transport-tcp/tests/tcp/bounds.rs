@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use consensus_api::{Frame, Lane, NodeId, SendError, Transport, TransportEvent};
-use quorate_transport_tcp::Options;
 
-use crate::member::{Member, bytes, frame, identity, listen, options};
-use crate::speaker::{Speaker, Wire, hello};
+use crate::member::{Member, bytes, config, frame, identity, listen};
+use crate::raw_peer::{RawFrame, RawPeer, hello};
 
 /// Sends numbered frames of 64 KiB until the queue is full. Returns the number of accepted frames.
 async fn fill(member: &mut Member, to: u64) -> u32 {
@@ -25,9 +24,9 @@ async fn fill(member: &mut Member, to: u64) -> u32 {
 
 #[tokio::test]
 async fn full_lane_returns_error_without_blocking_other_lanes() {
-    let options = Options { data_queue_bytes_max: 1 << 20, ..options() };
-    let (mut a, silent) = Member::dialling(options).await;
-    let _reads_nothing = Speaker::answer(&silent, &identity(2), 1).await;
+    let config = config().data_queue_bytes_max(1 << 20);
+    let (mut a, silent) = Member::dialling(config).await;
+    let _reads_nothing = RawPeer::answer(&silent, &identity(2), 1).await;
     fill(&mut a, 2).await;
     a.send(2, Lane::Control, &frame(b"still taken"));
     a.send(2, Lane::Bulk, &frame(b"still taken"));
@@ -37,8 +36,8 @@ async fn full_lane_returns_error_without_blocking_other_lanes() {
 
 #[tokio::test]
 async fn slow_receiver_causes_backpressure_without_loss() {
-    let options = Options { data_queue_bytes_max: 1 << 20, inbox_bytes_max: 1 << 20, ..options() };
-    let (mut a, mut b) = Member::connected_pair(options).await;
+    let config = config().data_queue_bytes_max(1 << 20).inbox_bytes_max(1 << 20);
+    let (mut a, mut b) = Member::connected_pair(config).await;
     let sent = fill(&mut a, 2).await;
     for number in 0..sent {
         let (_, frame) = b.frame().await;
@@ -52,8 +51,8 @@ async fn slow_receiver_causes_backpressure_without_loss() {
 async fn frames_above_own_limit_are_received_and_forwarded() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
-    let mut a = Member::start(a, &identity(1), &peers, Options { frame_bytes_max: 100, ..options() });
-    let mut b = Member::start(b, &identity(2), &peers, Options { frame_bytes_max: 60, ..options() });
+    let mut a = Member::start(a, &identity(1), &peers, config().frame_bytes_max(100));
+    let mut b = Member::start(b, &identity(2), &peers, config().frame_bytes_max(60));
     assert_eq!((a.tcp.frame_bytes_max(), b.tcp.frame_bytes_max()), (100, 60), "what they may make");
     let large = |len: usize| Frame { head: bytes(30, 0), body: vec![7; len - 30].into() };
     for len in [100, 1 << 20] {
@@ -68,24 +67,24 @@ async fn frames_above_own_limit_are_received_and_forwarded() {
 /// Earlier versions accept no more than their option allows, and announce that limit.
 #[tokio::test]
 async fn frame_above_peer_limit_is_refused() {
-    let (mut a, b) = Member::dialling(options()).await;
+    let (mut a, b) = Member::dialling(config()).await;
     // Before the handshake the peer's limit is unknown: the frame is queued, and dropped at the handshake.
     let large = |len: usize| Frame { head: bytes(30, 0), body: vec![7; len - 30].into() };
     a.send(2, Lane::Data, &large((16 << 20) + 1));
     a.send(2, Lane::Data, &large(60));
-    let mut b = Speaker { stream: b.accept().await.unwrap().0 };
-    b.hear().await.unwrap();
+    let mut b = RawPeer { stream: b.accept().await.unwrap().0 };
+    b.read_frame().await.unwrap();
     let mut hello = hello([1, 1], &identity(2), 1);
     hello[4..8].copy_from_slice(&(16u32 << 20).to_le_bytes());
-    b.say(&Wire::hello(&hello).bytes()).await;
+    b.write(&RawFrame::hello(&hello).bytes()).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    while b.hear().await.unwrap().body != large(60).body {}
+    while b.read_frame().await.unwrap().body != large(60).body {}
     assert_eq!(a.tcp.send(NodeId(2), Lane::Data, large((16 << 20) + 1)), Err(SendError::TooLarge));
 }
 
 #[tokio::test]
 async fn empty_queue_accepts_frame_above_capacity() {
-    let (mut a, mut b) = Member::connected_pair(Options { data_queue_bytes_max: 0, ..options() }).await;
+    let (mut a, mut b) = Member::connected_pair(config().data_queue_bytes_max(0)).await;
     let large = Frame { head: bytes(1 << 20, 0), body: bytes(1 << 20, 1) };
     a.send(2, Lane::Data, &large);
     assert_eq!(a.tcp.send(NodeId(2), Lane::Data, frame(b"")), Err(SendError::Full));
@@ -94,7 +93,7 @@ async fn empty_queue_accepts_frame_above_capacity() {
 
 #[tokio::test]
 async fn send_to_unknown_peer_fails() {
-    let mut a = Member::start(listen().await, &identity(1), &[], options());
+    let mut a = Member::start(listen().await, &identity(1), &[], config());
     for unknown in [1, 7] {
         assert_eq!(a.tcp.send(NodeId(unknown), Lane::Control, frame(b"")), Err(SendError::UnknownPeer));
     }

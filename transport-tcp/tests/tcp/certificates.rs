@@ -21,10 +21,10 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::authority::Authority;
-use crate::member::{Member, frame, identity, listen, options};
-use crate::speaker::{REFUSAL, Speaker, Wire, hello};
+use crate::member::{Member, config, frame, identity, listen};
+use crate::raw_peer::{REFUSAL, RawFrame, RawPeer, hello};
 
-const A_WHILE: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
@@ -47,24 +47,24 @@ fn name(node: u64) -> String {
 
 /// Starts 2 members with these TLS settings, without waiting for a connection. `None` disables TLS.
 async fn pair(tls: [Option<Tls>; 2]) -> [Member; 2] {
-    let equip = |tcp: Tcp, node: u64| match &tls[node as usize - 1] {
+    let configure = |tcp: Tcp, node: u64| match &tls[node as usize - 1] {
         Some(tls) => tcp.with_tls(tls),
         None => tcp,
     };
-    Member::pair_with(equip).await
+    Member::pair_with(configure).await
 }
 
 fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls) -> Member {
-    let tcp = listener.with_peers(node, peers).with_options(options()).with_tls(tls);
+    let tcp = listener.with_peers(node, peers).with_config(config()).with_tls(tls);
     Member::attach(tcp, &identity(node))
 }
 
 /// Asserts that `member` reports a refusal that contains `text`, and that its status shows `kind`, if given.
-async fn reports(member: &mut Member, words: &str, kind: Option<PeerRefusalKind>) {
-    let mut told = Vec::new();
-    while !told.iter().any(|reason: &String| reason.contains(words)) {
-        assert!(told.len() < 4, "nobody said {words:?}: {told:?}");
-        told.push(member.refusal().await.1);
+async fn assert_reports(member: &mut Member, text: &str, kind: Option<PeerRefusalKind>) {
+    let mut reports = Vec::new();
+    while !reports.iter().any(|reason: &String| reason.contains(text)) {
+        assert!(reports.len() < 4, "nobody said {text:?}: {reports:?}");
+        reports.push(member.refusal().await.1);
     }
     if let Some(kind) = kind {
         assert_eq!(member.tcp.peers()[0].refusal.as_ref().map(|refusal| refusal.kind), Some(kind));
@@ -75,7 +75,7 @@ async fn nothing_arrives(members: [Member; 2]) {
     for mut member in members {
         let peer = member.tcp.peers()[0].peer;
         let _taken_or_not = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
-        for arrival in member.for_a_while(A_WHILE).await {
+        for arrival in member.events_within(QUIET_PERIOD).await {
             let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
             assert!(expected, "{arrival:?} came");
         }
@@ -86,7 +86,7 @@ async fn nothing_arrives(members: [Member; 2]) {
 async fn valid_certificates_connect() {
     let authority = Authority::default();
     let [mut a, mut b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
-    a.talk(&mut b).await;
+    a.exchange_frames(&mut b).await;
     // Head and body each exceed a TLS record, the socket buffer and the control queue.
     let part = |seed| crate::member::bytes(5 << 20, seed);
     let large = consensus_api::Frame { head: part(1), body: part(2) };
@@ -100,17 +100,17 @@ async fn valid_certificates_connect() {
 async fn secret_with_tls_connects() {
     let authority = Authority::default();
     let secret = Secret::new("the very same secret").unwrap();
-    let equip = |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(secret.clone());
-    let [mut a, mut b] = Member::pair_with(equip).await;
-    a.talk(&mut b).await;
+    let configure = |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(secret.clone());
+    let [mut a, mut b] = Member::pair_with(configure).await;
+    a.exchange_frames(&mut b).await;
 }
 
 #[tokio::test]
 async fn certificate_of_unknown_ca_is_refused() {
     let (ours, theirs) = (Authority::default(), Authority::default());
     let [mut a, mut b] = pair([Some(ours.tls(&name(1))), Some(theirs.tls(&name(2)))]).await;
-    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
-    reports(&mut b, "does not accept the certificate of", None).await;
+    assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    assert_reports(&mut b, "does not accept the certificate of", None).await;
     nothing_arrives([a, b]).await;
 }
 
@@ -122,9 +122,9 @@ async fn server_certificate_of_other_node_is_refused() {
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
     let mut a = member(a, 1, &[peers[0], (2, b.local_addr())], &authority.tls(&name(1)));
     let mut b = member(b, 3, &peers, &authority.tls(&name(3)));
-    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     // In the other direction, node 3 is refused as an unknown peer.
-    reports(&mut b, "node 3 is not among the peers of node 1", None).await;
+    assert_reports(&mut b, "node 3 is not among the peers of node 1", None).await;
 }
 
 /// Dials node 1 as node 2, with a certificate for `name` and the ALPN protocol `application`. Returns the bytes of the response.
@@ -149,7 +149,7 @@ async fn answer_to_caller(
     let stream = TcpStream::connect(a.tcp.local_addr()).await.unwrap();
     let to = ServerName::try_from(self::name(1)).unwrap();
     let mut caller = TlsConnector::from(Arc::new(config)).connect(to, stream).await.unwrap();
-    caller.write_all(&Wire::hello(&hello([1, 1], &identity(2), 1)).bytes()).await.unwrap();
+    caller.write_all(&RawFrame::hello(&hello([1, 1], &identity(2), 1)).bytes()).await.unwrap();
     let mut answer = Vec::new();
     let _end = caller.read_to_end(&mut answer).await;
     answer
@@ -160,11 +160,11 @@ async fn answer_to_caller(
 async fn client_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
     // The real node 2 is not started, because its connection would clear the refusal from the status.
-    let (_held, nowhere) = crate::member::nowhere();
-    let mut a = member(listen().await, 1, &[(2, nowhere)], &authority.tls(&name(1)));
+    let (_held, dead_address) = crate::member::dead_address();
+    let mut a = member(listen().await, 1, &[(2, dead_address)], &authority.tls(&name(1)));
     let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&answer));
-    reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
+    assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
 }
 
 /// The certificate is valid, but the client offers no ALPN protocol.
@@ -172,11 +172,11 @@ async fn client_certificate_of_other_node_is_refused() {
 async fn client_without_alpn_is_refused() {
     let authority = Authority::default();
     let a = listen().await;
-    let (_held, nowhere) = crate::member::nowhere();
-    let mut a = member(a, 1, &[(2, nowhere)], &authority.tls(&name(1)));
+    let (_held, dead_address) = crate::member::dead_address();
+    let mut a = member(a, 1, &[(2, dead_address)], &authority.tls(&name(1)));
     let answer = answer_to_caller(&authority, &name(2), None, &a).await;
     assert_eq!((answer[3], answer[32]), (REFUSAL, 11), "{}", String::from_utf8_lossy(&answer));
-    reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
 }
 
 /// The accepting side, such as a TLS-terminating proxy in front of the member, selects no ALPN protocol.
@@ -202,7 +202,7 @@ async fn server_without_alpn_is_refused() {
         }
     });
     let mut a = member(listen().await, 1, &[(2, at)], &authority.tls(&name(1)));
-    reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
     answering.abort();
 }
 
@@ -210,9 +210,9 @@ async fn server_without_alpn_is_refused() {
 async fn member_without_tls_is_refused() {
     let authority = Authority::default();
     let [mut a, mut b] = pair([Some(authority.tls(&name(1))), None]).await;
-    reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
-    let words = "node 1 demands TLS, and node 2 called without; use TLS on all nodes or on none";
-    reports(&mut b, words, Some(PeerRefusalKind::Encryption)).await;
+    assert_reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
+    let text = "node 1 demands TLS, and node 2 called without; use TLS on all nodes or on none";
+    assert_reports(&mut b, text, Some(PeerRefusalKind::Encryption)).await;
     nothing_arrives([a, b]).await;
 }
 
@@ -220,13 +220,13 @@ async fn member_without_tls_is_refused() {
 async fn plaintext_client_is_refused_with_reason() {
     let authority = Authority::default();
     let [a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
-    let mut caller = Speaker::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
-    let refusal = caller.hear().await.unwrap();
+    let mut caller = RawPeer::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
+    let refusal = caller.read_frame().await.unwrap();
     assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 11));
-    caller.is_hung_up().await;
-    for rubbish in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xa5; 3_000], &[0x16, 3, 1, 0xff, 0xff, 1]] {
-        let mut caller = Speaker::dial(a.tcp.local_addr()).await;
-        caller.say(rubbish).await;
+    caller.wait_closed().await;
+    for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xa5; 3_000], &[0x16, 3, 1, 0xff, 0xff, 1]] {
+        let mut caller = RawPeer::dial(a.tcp.local_addr()).await;
+        caller.write(garbage).await;
         let mut rest = Vec::new();
         let _end_or_reset = caller.stream.read_to_end(&mut rest).await;
     }
@@ -237,7 +237,7 @@ async fn replaced_certificates_apply_to_new_connections() {
     let (old, new) = (Authority::default(), Authority::default());
     let certificates = [1, 2].map(|node| old.tls(&name(node)));
     let [mut a, mut b] = pair(certificates.clone().map(Some)).await;
-    a.talk(&mut b).await;
+    a.exchange_frames(&mut b).await;
     let replace = |tls: &Tls, node: u64| {
         let [certificate, key] = new.issue_to(&name(node));
         tls.replace(&certificate, &key, &new.pem())
@@ -247,7 +247,7 @@ async fn replaced_certificates_apply_to_new_connections() {
     assert!(refused.contains("is not for node-1.orchard.quorate"), "{refused}");
     replace(&certificates[0], 1).unwrap();
     replace(&certificates[1], 2).unwrap();
-    a.talk(&mut b).await; // on the existing connections
+    a.exchange_frames(&mut b).await; // on the existing connections
     // A restarted peer is now refused with the old certificate, and admitted with the new certificate.
     let b_at = b.tcp.local_addr();
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
@@ -255,12 +255,12 @@ async fn replaced_certificates_apply_to_new_connections() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let again = crate::reconnects::listen_again(b_at).await;
     let mut late = member(again, 2, &peers, &old.tls(&name(2)));
-    reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
+    assert_reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
     drop(late);
     let again = crate::reconnects::listen_again(b_at).await;
     let mut b = member(again, 2, &peers, &certificates[1]);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    a.talk(&mut b).await;
+    a.exchange_frames(&mut b).await;
 }
 
 #[tokio::test]
@@ -268,23 +268,30 @@ async fn invalid_tls_settings_fail_at_start() {
     let authority = Authority::default();
     let pem = authority.pem();
     let [certificate, key] = authority.issue_to(&name(1));
-    let says = |problem: String, words: &str| assert!(problem.contains(words), "{problem:?} lacks {words:?}");
+    let assert_contains =
+        |problem: String, text: &str| assert!(problem.contains(text), "{problem:?} lacks {text:?}");
     let parse = |certificate: &[u8], key: &[u8], authority: &[u8]| {
         Tls::from_pem(certificate, key, authority).unwrap_err().to_string()
     };
-    says(parse(b"", &key, &pem), "the node's certificate cannot be read as PEM");
-    says(parse(&certificate, &certificate, &pem), "the node's private key cannot be read as PEM");
-    says(parse(&certificate, &key, &key), "the authority's certificate cannot be read as PEM");
-    says(parse(&certificate, &authority.issue_to("x.y")[1], &pem), "certificate and private key do not fit");
-    says(
+    assert_contains(parse(b"", &key, &pem), "the node's certificate cannot be read as PEM");
+    assert_contains(parse(&certificate, &certificate, &pem), "the node's private key cannot be read as PEM");
+    assert_contains(parse(&certificate, &key, &key), "the authority's certificate cannot be read as PEM");
+    assert_contains(
+        parse(&certificate, &authority.issue_to("x.y")[1], &pem),
+        "certificate and private key do not fit",
+    );
+    assert_contains(
         Tls::from_files("/nowhere", "/nowhere", "/nowhere").unwrap_err().to_string(),
         "cannot read /nowhere",
     );
     let mut wrong = listen().await.with_peers(1, [(1, "")]).with_tls(&authority.tls(&name(2)));
     let problem = wrong.attach(&identity(1)).unwrap_err().to_string();
-    says(problem, "is not for node-1.orchard.quorate");
+    assert_contains(problem, "is not for node-1.orchard.quorate");
     let spaced = Identity { cluster: ClusterName::new("old orchard").unwrap(), ..identity(1) };
     let mut unnamed = listen().await.with_peers(1, [(1, "")]).with_tls(&authority.tls(&name(1)));
     let problem = unnamed.attach(&spaced).unwrap_err().to_string();
-    says(problem, "is not allowed in a certificate: with TLS, use letters, digits, hyphens and dots");
+    assert_contains(
+        problem,
+        "is not allowed in a certificate: with TLS, use letters, digits, hyphens and dots",
+    );
 }

@@ -2,43 +2,43 @@
 
 use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 
-use crate::member::{Member, identity, listen, options};
-use crate::speaker::Speaker;
+use crate::member::{Member, config, identity, listen};
+use crate::raw_peer::RawPeer;
 
 #[tokio::test]
 async fn clone_of_a_running_member_is_refused_with_both_addresses() {
-    let (mut a, mut original) = Member::connected_pair(options()).await;
-    a.talk(&mut original).await;
-    let mut clone = Member::start(listen().await, &identity(2), &[(1, a.tcp.local_addr())], options());
+    let (mut a, mut original) = Member::connected_pair(config()).await;
+    a.exchange_frames(&mut original).await;
+    let mut clone = Member::start(listen().await, &identity(2), &[(1, a.tcp.local_addr())], config());
     let (at_original, at_clone) = (original.tcp.local_addr(), clone.tcp.local_addr());
     for reason in [a.refusal().await.1, clone.refusal().await.1] {
         assert!(reason.contains(&format!("the member runs at {at_original}")), "{reason}");
         assert!(reason.contains(&format!("stop the process at {at_clone}")), "{reason}");
     }
     assert_eq!(clone.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::SameNode);
-    a.talk(&mut original).await;
+    a.exchange_frames(&mut original).await;
     assert_eq!([&a, &original].map(|member| member.tcp.peers()[0].refusal.clone()), [None, None]);
 }
 
 /// The member's machine has lost power, so its connections stay open.
 #[tokio::test]
 async fn moved_member_with_unresponsive_old_process_is_admitted() {
-    let (mut a, listener) = Member::dialling(options()).await;
+    let (mut a, listener) = Member::dialling(config()).await;
     let (old, at_a) = (identity(2), a.tcp.local_addr());
-    let _answered = Speaker::answer(&listener, &old, 1).await;
+    let _answered = RawPeer::answer(&listener, &old, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    let mut called = Speaker::greet(at_a, &old, 1).await;
-    let _moved = Speaker::greet(at_a, &identity(2), 1).await;
-    called.is_hung_up().await;
+    let mut called = RawPeer::connect_as(at_a, &old, 1).await;
+    let _moved = RawPeer::connect_as(at_a, &identity(2), 1).await;
+    called.wait_closed().await;
 }
 
 /// The clone was admitted while this node could not reach the original.
 #[tokio::test]
 async fn original_responding_at_its_address_replaces_clone() {
     let (mut a, at_a, _held) = Member::alone().await;
-    let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], options());
+    let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
     original.until(&TransportEvent::Connected(NodeId(1))).await;
-    let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], options());
+    let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
     let (at_original, at_clone) = (original.tcp.local_addr().to_string(), clone.tcp.local_addr().to_string());
     let (_, reason) = original.refusal().await;
     assert!(reason.contains(&at_original) && reason.contains(&at_clone), "{reason}");
@@ -47,5 +47,5 @@ async fn original_responding_at_its_address_replaces_clone() {
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     original.until(&TransportEvent::Connected(NodeId(1))).await;
     assert!(clone.refusal().await.1.contains(&format!("stop the process at {at_clone}")));
-    a.talk(&mut original).await;
+    a.exchange_frames(&mut original).await;
 }

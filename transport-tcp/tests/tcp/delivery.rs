@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use consensus_api::{Frame, Lane, NodeId, Transport};
 
-use quorate_transport_tcp::Options;
-
-use crate::member::{Member, bytes, frame, options};
+use crate::member::{Member, bytes, config, frame};
 
 #[tokio::test]
 async fn frames_arrive_intact_and_in_order() {
-    let (mut a, mut b) = Member::connected_pair(options()).await;
+    let (mut a, mut b) = Member::connected_pair(config()).await;
     let sizes = [
         (0, 0),
         (1, 0),
@@ -40,7 +38,7 @@ async fn frames_arrive_intact_and_in_order() {
 
 #[tokio::test]
 async fn frames_sent_before_the_first_connection_arrive() {
-    let (mut a, mut b) = Member::pair(options()).await;
+    let (mut a, mut b) = Member::pair(config()).await;
     a.send(2, Lane::Control, &frame(b"early"));
     assert_eq!(b.frame().await.1, frame(b"early"));
     b.send(1, Lane::Data, &frame(b"answer"));
@@ -49,7 +47,7 @@ async fn frames_sent_before_the_first_connection_arrive() {
 
 #[tokio::test]
 async fn control_overtakes_queued_data() {
-    let (mut a, mut b) = Member::connected_pair(options()).await;
+    let (mut a, mut b) = Member::connected_pair(config()).await;
     // No await between the sends, so that the writer finds all frames queued.
     for at in 0..100 {
         a.send(2, Lane::Data, &frame(&[at]));
@@ -63,7 +61,7 @@ async fn control_overtakes_queued_data() {
 
 #[tokio::test]
 async fn control_overtakes_data_under_backpressure() {
-    let (mut a, mut b) = Member::connected_pair(Options { inbox_bytes_max: 1, ..options() }).await;
+    let (mut a, mut b) = Member::connected_pair(config().inbox_bytes_max(1)).await;
     let data = Frame { head: Bytes::new(), body: bytes(256 << 10, 0) };
     let mut sent = 0;
     while a.tcp.send(NodeId(2), Lane::Data, data.clone()).is_ok() {
@@ -82,7 +80,7 @@ async fn control_overtakes_data_under_backpressure() {
 
 #[tokio::test]
 async fn bulk_lane_does_not_delay_data_lane() {
-    let (mut a, mut b) = Member::connected_pair(Options { inbox_bytes_max: 1, ..options() }).await;
+    let (mut a, mut b) = Member::connected_pair(config().inbox_bytes_max(1)).await;
     let chunk = Frame { head: Bytes::new(), body: bytes(1 << 20, 0) };
     for _ in 0..60 {
         a.send(2, Lane::Bulk, &chunk);
@@ -103,34 +101,29 @@ async fn bulk_lane_does_not_delay_data_lane() {
 /// Uses several threads and small queues, so that a lost wake-up would hang the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_traffic_in_both_directions_keeps_order() {
-    let small = Options {
-        data_queue_bytes_max: 8_000,
-        bulk_queue_bytes_max: 8_000,
-        inbox_bytes_max: 2_000,
-        ..options()
-    };
+    let small = config().data_queue_bytes_max(8_000).bulk_queue_bytes_max(8_000).inbox_bytes_max(2_000);
     let (a, b) = Member::connected_pair(small).await;
-    let (a, b) = (tokio::spawn(talk(a, 2)), tokio::spawn(talk(b, 1)));
+    let (a, b) = (tokio::spawn(exchange_frames(a, 2)), tokio::spawn(exchange_frames(b, 1)));
     tokio::try_join!(a, b).unwrap();
 }
 
 /// Sends numbered frames on 2 lanes, receives the same number from `other`, and checks the order within each lane.
-async fn talk(mut member: Member, other: u64) -> Member {
+async fn exchange_frames(mut member: Member, other: u64) -> Member {
     const COUNT: u32 = 20_000;
-    let (mut sent, mut heard) = (0, 0);
+    let (mut sent, mut received) = (0, 0);
     let mut due = [0, 1];
-    while sent < COUNT || heard < COUNT {
+    while sent < COUNT || received < COUNT {
         let lane = [Lane::Data, Lane::Bulk][(sent % 2) as usize];
         let numbered = Frame { head: bytes((sent % 90) as usize, 0), body: frame(&sent.to_le_bytes()).head };
         if sent < COUNT && member.tcp.send(NodeId(other), lane, numbered).is_ok() {
             sent += 1;
-        } else if heard < COUNT {
+        } else if received < COUNT {
             let (_, frame) = member.frame().await;
             let number = u32::from_le_bytes(frame.body[..].try_into().unwrap());
             let due = &mut due[(number % 2) as usize];
             assert_eq!((number, frame.head), (*due, bytes((number % 90) as usize, 0)));
             *due += 2;
-            heard += 1;
+            received += 1;
         } else {
             tokio::task::yield_now().await;
         }

@@ -3,33 +3,33 @@
 use std::time::{Duration, Instant};
 
 use consensus_api::{ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
-use quorate_transport_tcp::Options;
+use quorate_transport_tcp::TcpConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
-use crate::journal::lines_with;
-use crate::member::{Member, frame, identity, listen, options};
-use crate::speaker::{HELLO, REFUSAL, Speaker, Wire, hello};
+use crate::captured_log::lines_with;
+use crate::member::{Member, config, frame, identity, listen};
+use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
 
 const TIMES: usize = 30;
 
 #[tokio::test]
 async fn repeated_refusal_by_peer_is_reported_once() {
-    let (mut a, b) = Member::dialling(options()).await;
-    let words = "you are of another orchard, whose apples are sour";
+    let (mut a, b) = Member::dialling(config()).await;
+    let text = "you are of another orchard, whose apples are sour";
     for _ in 0..TIMES {
         let (stream, _) = b.accept().await.unwrap();
-        let mut speaker = Speaker { stream };
-        assert_eq!(speaker.hear().await.unwrap().kind, HELLO);
-        let refusal = [&[2], words.as_bytes()].concat();
-        speaker.say(&Wire { kind: REFUSAL, ..Wire::hello(&refusal) }.bytes()).await;
-        speaker.is_hung_up().await;
+        let mut raw_peer = RawPeer { stream };
+        assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+        let refusal = [&[2], text.as_bytes()].concat();
+        raw_peer.write(&RawFrame { kind: REFUSAL, ..RawFrame::hello(&refusal) }.bytes()).await;
+        raw_peer.wait_closed().await;
     }
-    let told = a.for_a_while(Duration::from_millis(100)).await;
-    let refusals = told.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
-    assert_eq!(refusals.count(), 1, "{told:?}");
+    let reports = a.events_within(Duration::from_millis(100)).await;
+    let refusals = reports.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
+    assert_eq!(refusals.count(), 1, "{reports:?}");
     let shown = a.tcp.peers()[0].refusal.clone().unwrap();
-    assert_eq!((shown.kind, &*shown.reason), (PeerRefusalKind::Cluster, words));
+    assert_eq!((shown.kind, &*shown.reason), (PeerRefusalKind::Cluster, text));
 }
 
 #[tokio::test]
@@ -37,20 +37,20 @@ async fn repeated_refusal_of_peer_is_reported_once() {
     let (mut a, at, _held) = Member::alone().await;
     let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
     for _ in 0..TIMES {
-        let mut speaker = Speaker::call(at, &hello([1, 1], &other, 1)).await;
-        assert_eq!(speaker.hear().await.unwrap().kind, REFUSAL);
-        speaker.is_hung_up().await;
+        let mut raw_peer = RawPeer::call(at, &hello([1, 1], &other, 1)).await;
+        assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
+        raw_peer.wait_closed().await;
     }
-    let told = a.for_a_while(Duration::from_millis(100)).await;
-    let refusals = told.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
-    assert_eq!(refusals.count(), 1, "{told:?}");
+    let reports = a.events_within(Duration::from_millis(100)).await;
+    let refusals = reports.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
+    assert_eq!(refusals.count(), 1, "{reports:?}");
     assert_eq!(a.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::Cluster);
 }
 
 /// Uses the default backoff.
 #[tokio::test]
 async fn down_peer_causes_few_attempts_and_one_log_line() {
-    let (mut a, b) = Member::dialling(Options::default()).await;
+    let (mut a, b) = Member::dialling(TcpConfig::default()).await;
     let at = b.local_addr().unwrap();
     let begin = Instant::now();
     let mut attempts = 0_u64;
@@ -62,56 +62,56 @@ async fn down_peer_causes_few_attempts_and_one_log_line() {
     let bound = 20 + 4 * begin.elapsed().as_secs();
     assert!(attempts <= bound, "{attempts} attempts");
     assert_eq!(lines_with(&["unreachable", &at.to_string()]), 1);
-    assert_eq!(a.for_a_while(Duration::from_millis(10)).await, [TransportEvent::Unreachable(NodeId(2))]);
+    assert_eq!(a.events_within(Duration::from_millis(10)).await, [TransportEvent::Unreachable(NodeId(2))]);
     println!("{attempts} attempts in {:?}", begin.elapsed());
 }
 
 /// An unknown process reconnects in a tight loop, from its own loopback address so that its log lines can be identified.
 #[tokio::test]
 async fn repeated_garbage_is_logged_once_and_does_no_harm() {
-    let (mut a, mut b) = Member::connected_pair(options()).await;
+    let (mut a, mut b) = Member::connected_pair(config()).await;
     let at = a.tcp.local_addr();
-    let (garbage, mut said) = (vec![0xa5; 64 << 10], 0);
+    let (garbage, mut sent) = (vec![0xa5; 64 << 10], 0);
     for _ in 0..300 {
         let socket = TcpSocket::new_v4().unwrap();
         if let Err(error) = socket.bind("127.0.0.77:0".parse().unwrap()) {
             println!("skipped: this machine has no 127.0.0.77 ({error})");
             return;
         }
-        let mut stranger = socket.connect(at).await.unwrap();
-        while stranger.write_all(&garbage).await.is_ok() {
-            said += garbage.len();
+        let mut unknown_peer = socket.connect(at).await.unwrap();
+        while unknown_peer.write_all(&garbage).await.is_ok() {
+            sent += garbage.len();
         }
         let mut rest = Vec::new();
-        let _end_or_reset = stranger.read_to_end(&mut rest).await;
+        let _end_or_reset = unknown_peer.read_to_end(&mut rest).await;
         assert!(rest.is_empty());
     }
-    println!("300 times garbage, {} KiB each before the end", (said / 300) >> 10);
+    println!("300 times garbage, {} KiB each before the end", (sent / 300) >> 10);
     assert_eq!(lines_with(&["127.0.0.77", "refused a connection"]), 1);
     b.send(1, Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
-    assert_eq!(b.for_a_while(Duration::from_millis(10)).await, [], "its connections are those it had");
+    assert_eq!(b.events_within(Duration::from_millis(10)).await, [], "its connections are those it had");
 }
 
 /// Connections beyond `handshakes_max` are closed oldest first.
 #[tokio::test]
 async fn too_many_connections_are_logged_once() {
-    let options = Options { handshakes_max: 3, handshake_wait_max: Duration::from_secs(600), ..options() };
+    let config = config().handshakes_max(3).handshake_timeout(Duration::from_secs(600));
     let a = listen().await;
     let at = a.local_addr();
-    let mut a = Member::start(a, &identity(1), &[], options);
+    let mut a = Member::start(a, &identity(1), &[], config);
     let before = lines_with(&["listener error", "too many connections"]);
-    let mut crowd = Vec::new();
+    let mut idle_peers = Vec::new();
     for _ in 0..200 {
-        crowd.push(Speaker::dial(at).await);
+        idle_peers.push(RawPeer::dial(at).await);
     }
-    for silent in &mut crowd[..197] {
-        silent.is_hung_up().await;
+    for silent in &mut idle_peers[..197] {
+        silent.wait_closed().await;
     }
-    let told = lines_with(&["listener error", "too many connections"]) - before;
+    let reports = lines_with(&["listener error", "too many connections"]) - before;
     // Another test in this process also exceeds the limit, and shares the log.
-    assert!((1..=2).contains(&told), "told {told} times of 197");
-    assert_eq!(a.for_a_while(Duration::from_millis(10)).await, []);
+    assert!((1..=2).contains(&reports), "told {reports} times of 197");
+    assert_eq!(a.events_within(Duration::from_millis(10)).await, []);
 }
 
 /// The peer sends 1 byte every 5 ms. The timeout covers the whole handshake, so progress does not extend it.
@@ -120,18 +120,18 @@ async fn slow_handshake_times_out() {
     let wait_max = Duration::from_millis(300);
     let a = listen().await;
     let at = a.local_addr();
-    let _a = Member::start(a, &identity(1), &[], Options { handshake_wait_max: wait_max, ..options() });
-    let mut dripping = Speaker::dial(at).await;
-    let address = dripping.stream.local_addr().unwrap();
-    let mut said = 0;
-    for byte in Wire::hello(&[0; 1_000]).bytes() {
-        if dripping.stream.write_all(&[byte]).await.is_err() {
+    let _a = Member::start(a, &identity(1), &[], config().handshake_timeout(wait_max));
+    let mut slow_peer = RawPeer::dial(at).await;
+    let address = slow_peer.stream.local_addr().unwrap();
+    let mut sent = 0;
+    for byte in RawFrame::hello(&[0; 1_000]).bytes() {
+        if slow_peer.stream.write_all(&[byte]).await.is_err() {
             break;
         }
-        said += 1;
+        sent += 1;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    println!("{said} bytes in {} ms", wait_max.as_millis());
-    assert!(said < 1_000);
+    println!("{sent} bytes in {} ms", wait_max.as_millis());
+    assert!(sent < 1_000);
     assert_eq!(lines_with(&[&address.to_string(), "no handshake within 300 ms"]), 1);
 }

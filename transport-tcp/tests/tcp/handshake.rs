@@ -8,11 +8,11 @@ use consensus_api::{
 };
 use tokio::net::TcpListener;
 
-use crate::member::{Member, frame, identity, listen, options};
-use crate::speaker::{HELLO, REFUSAL, Speaker, Wire, hello};
+use crate::member::{Member, config, frame, identity, listen};
+use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
 
 /// Long enough for several further attempts, which must not be reported.
-const A_WHILE: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Returns the kind of refusal in the member's status for its only peer.
 fn shown(member: &Member) -> Option<PeerRefusalKind> {
@@ -21,19 +21,19 @@ fn shown(member: &Member) -> Option<PeerRefusalKind> {
 
 /// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the given text fragments, that both show
 /// `kind` in their status, and that no frame arrives.
-async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, words: &[&str]) {
-    let (mut a, mut b) = Member::pair_as(identities, options()).await;
+async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, text: &[&str]) {
+    let (mut a, mut b) = Member::pair_as(identities, config()).await;
     for (member, other) in [(&mut a, 2), (&mut b, 1)] {
         member.send(other, Lane::Data, &frame(b"not for you"));
         let (peer, reason) = member.refusal().await;
         assert_eq!(peer, Some(NodeId(other)));
-        for word in words {
+        for word in text {
             assert!(reason.contains(word), "{reason:?} lacks {word:?}");
         }
         assert_eq!(shown(member), Some(kind));
     }
     for member in [&mut a, &mut b] {
-        for arrival in member.for_a_while(A_WHILE).await {
+        for arrival in member.events_within(QUIET_PERIOD).await {
             assert!(matches!(arrival, TransportEvent::Unreachable(_)), "{arrival:?} came after the refusal");
         }
     }
@@ -42,15 +42,15 @@ async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, wor
 #[tokio::test]
 async fn other_cluster_is_refused() {
     let other = Identity { cluster: ClusterName::new("vineyard").unwrap(), ..identity(2) };
-    let words = ["node 1", "node 2", "\"orchard\"", "\"vineyard\""];
-    refuse_each_other([identity(1), other], PeerRefusalKind::Cluster, &words).await;
+    let text = ["node 1", "node 2", "\"orchard\"", "\"vineyard\""];
+    refuse_each_other([identity(1), other], PeerRefusalKind::Cluster, &text).await;
 }
 
 #[tokio::test]
 async fn other_engine_is_refused() {
     let other = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
-    let words = ["node 1", "node 2", "\"raft\"", "\"multi-paxos\"", "one engine"];
-    refuse_each_other([identity(1), other], PeerRefusalKind::Engine, &words).await;
+    let text = ["node 1", "node 2", "\"raft\"", "\"multi-paxos\"", "one engine"];
+    refuse_each_other([identity(1), other], PeerRefusalKind::Engine, &text).await;
 }
 
 #[tokio::test]
@@ -64,24 +64,24 @@ async fn same_store_is_refused() {
 async fn wrong_node_at_address_is_refused() {
     let (a, c) = (listen().await, listen().await);
     let (a_at, c_at) = (a.local_addr(), c.local_addr());
-    let mut a = Member::start(a, &identity(1), &[(1, a_at), (2, c_at)], options());
-    let mut c = Member::start(c, &identity(3), &[(1, a_at), (3, c_at)], options());
+    let mut a = Member::start(a, &identity(1), &[(1, a_at), (2, c_at)], config());
+    let mut c = Member::start(c, &identity(3), &[(1, a_at), (3, c_at)], config());
     // Node 1 dials node 3 as node 2, and refuses the connection from node 3 as unknown.
-    let mut told = [a.refusal().await, a.refusal().await];
-    told.sort();
-    assert_eq!([told[0].0, told[1].0], [Some(NodeId(2)), Some(NodeId(3))]);
-    assert!(told[0].1.contains("looked for node 2 where node 3 answers"), "{told:?}");
-    assert!(told[1].1.contains("node 3 is not among the peers of node 1"), "{told:?}");
+    let mut reports = [a.refusal().await, a.refusal().await];
+    reports.sort();
+    assert_eq!([reports[0].0, reports[1].0], [Some(NodeId(2)), Some(NodeId(3))]);
+    assert!(reports[0].1.contains("looked for node 2 where node 3 answers"), "{reports:?}");
+    assert!(reports[1].1.contains("node 3 is not among the peers of node 1"), "{reports:?}");
     assert_eq!(shown(&a), Some(PeerRefusalKind::WrongNode));
-    let mut told = [c.refusal().await.1, c.refusal().await.1];
+    let mut reports = [c.refusal().await.1, c.refusal().await.1];
     // The status of node 3 shows whichever refusal came last.
     let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::Stranger];
     assert!(shown(&c).is_some_and(|kind| kinds.contains(&kind)));
-    told.sort();
-    assert!(told[0].contains("looked for node 2 where node 3 answers"), "{told:?}");
-    assert!(told[1].contains("node 3 is not among the peers of node 1"), "{told:?}");
+    reports.sort();
+    assert!(reports[0].contains("looked for node 2 where node 3 answers"), "{reports:?}");
+    assert!(reports[1].contains("node 3 is not among the peers of node 1"), "{reports:?}");
     for member in [&mut a, &mut c] {
-        let later = member.for_a_while(A_WHILE).await;
+        let later = member.events_within(QUIET_PERIOD).await;
         assert!(later.iter().all(|arrival| matches!(arrival, TransportEvent::Unreachable(_))), "{later:?}");
     }
 }
@@ -90,33 +90,33 @@ async fn wrong_node_at_address_is_refused() {
 async fn own_node_id_is_refused() {
     let a = listen().await;
     let address = a.local_addr();
-    let mut a = Member::start(a, &identity(1), &[(2, address)], options());
+    let mut a = Member::start(a, &identity(1), &[(2, address)], config());
     let twin = identity(1);
     for _ in 0..3 {
-        let mut speaker = Speaker::call(address, &hello([1, 1], &twin, 1)).await;
-        let refusal = speaker.hear().await.unwrap();
+        let mut raw_peer = RawPeer::call(address, &hello([1, 1], &twin, 1)).await;
+        let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(refusal.kind, REFUSAL);
         assert!(String::from_utf8_lossy(&refusal.head).contains("two processes call themselves node 1"));
-        speaker.is_hung_up().await;
+        raw_peer.wait_closed().await;
     }
     // The member also dials itself as node 2, which causes the same refusal.
-    let later = a.for_a_while(A_WHILE).await;
-    let told = later
+    let later = a.events_within(QUIET_PERIOD).await;
+    let reports = later
         .iter()
         .filter(|arrival| matches!(arrival, TransportEvent::Refused { peer: Some(NodeId(1)), .. }));
-    assert_eq!(told.count(), 1, "{later:?}");
+    assert_eq!(reports.count(), 1, "{later:?}");
 }
 
 #[tokio::test]
 async fn second_process_with_same_id_is_refused() {
     let (mut a, address, _held) = Member::alone().await;
     let (first, second) = (identity(2), identity(2));
-    let mut older = Speaker::greet(address, &first, 1).await;
-    let _newer = Speaker::greet(address, &second, 1).await;
-    older.is_hung_up().await;
+    let mut older = RawPeer::connect_as(address, &first, 1).await;
+    let _newer = RawPeer::connect_as(address, &second, 1).await;
+    older.wait_closed().await;
     // A replaced incarnation that connects again must still be running, so 2 processes share the ID.
-    let mut older = Speaker::call(address, &hello([1, 1], &first, 1)).await;
-    assert_eq!(older.hear().await.unwrap().kind, REFUSAL);
+    let mut older = RawPeer::call(address, &hello([1, 1], &first, 1)).await;
+    assert_eq!(older.read_frame().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
     assert!(reason.contains("two processes call themselves node 2"), "{reason}");
@@ -128,10 +128,10 @@ async fn second_process_with_same_id_is_refused() {
 async fn duplicate_id_does_not_displace_connected_member() {
     let (mut a, address, _held) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
-    let mut there = Speaker::greet(address, &member, 1).await;
+    let mut there = RawPeer::connect_as(address, &member, 1).await;
     assert!(!accepts(address, &mistaken).await);
     assert!(a.refusal().await.1.contains("two processes call themselves node 2"));
-    there.say(&Wire::message(1, b"still here").bytes()).await;
+    there.write(&RawFrame::message(1, b"still here").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"still here"));
 }
 
@@ -141,38 +141,38 @@ async fn duplicate_id_does_not_lock_out_restarted_member() {
     let (mut a, address, _held) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
     a.tcp.set_store(member.node, Some(member.store));
-    let mut guest = Speaker::greet(address, &mistaken, 1).await;
-    let mut returned = Speaker::greet(address, &member, 1).await;
-    guest.is_hung_up().await;
-    returned.say(&Wire::message(1, b"back again").bytes()).await;
+    let mut duplicate = RawPeer::connect_as(address, &mistaken, 1).await;
+    let mut returned = RawPeer::connect_as(address, &member, 1).await;
+    duplicate.wait_closed().await;
+    returned.write(&RawFrame::message(1, b"back again").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"back again"));
     assert!(!accepts(address, &mistaken).await, "the member is there");
 }
 
 /// Returns whether the node at `address` accepts this incarnation of node 2, and then disconnects.
 async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
-    let mut speaker = Speaker::call(address, &hello([1, 1], incarnation, 1)).await;
-    speaker.hear().await.unwrap().kind == HELLO
+    let mut raw_peer = RawPeer::call(address, &hello([1, 1], incarnation, 1)).await;
+    raw_peer.read_frame().await.unwrap().kind == HELLO
 }
 
 #[tokio::test]
 async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     let (mut a, address, _held) = Member::alone().await;
     let (dead, living) = (identity(2), identity(2));
-    let mut before = Speaker::greet(address, &living, 1).await;
+    let mut before = RawPeer::connect_as(address, &living, 1).await;
     assert!(accepts(address, &dead).await, "never seen, it counts as newer");
-    before.is_hung_up().await;
+    before.wait_closed().await;
     // The live process is refused only until the node sees the dead connection close.
-    let patience = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while !accepts(address, &living).await {
-        assert!(Instant::now() < patience, "the living process stays locked out");
+        assert!(Instant::now() < deadline, "the living process stays locked out");
     }
     // An incarnation that has sent frames is not replaced by an earlier incarnation, even while disconnected.
     let newer = identity(2);
-    let mut speaker = Speaker::greet(address, &newer, 1).await;
-    speaker.say(&Wire::message(1, b"alive").bytes()).await;
+    let mut raw_peer = RawPeer::connect_as(address, &newer, 1).await;
+    raw_peer.write(&RawFrame::message(1, b"alive").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"alive"));
-    drop(speaker);
+    drop(raw_peer);
     while a.tcp.peers()[0].calls {
         tokio::task::yield_now().await;
     }
@@ -186,21 +186,21 @@ async fn inbound_incompatible_version_is_refused() {
     let (mut a, address, _held) = Member::alone().await;
     let newer = identity(2);
     for _ in 0..3 {
-        let mut speaker = Speaker::call(address, &hello([2, 9], &newer, 1)).await;
-        assert_eq!(speaker.hear().await.unwrap().kind, REFUSAL);
+        let mut raw_peer = RawPeer::call(address, &hello([2, 9], &newer, 1)).await;
+        assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
     }
     let (_, reason) = a.refusal().await;
     assert!(reason.contains("node 2 speaks the protocol versions 2 to 9, node 1 1 to 1"), "{reason}");
     assert_eq!(shown(&a), Some(PeerRefusalKind::Version));
-    let later = a.for_a_while(A_WHILE).await;
+    let later = a.events_within(QUIET_PERIOD).await;
     assert!(!later.iter().any(|arrival| matches!(arrival, TransportEvent::Refused { .. })), "{later:?}");
     // A peer that also supports our version is accepted, whatever a later version appends to its hello.
-    let mut speaker = Speaker::dial(address).await;
+    let mut raw_peer = RawPeer::dial(address).await;
     let mut from_the_future = hello([1, 9], &newer, 1);
     from_the_future.extend(b"and a favourite colour");
-    speaker.say(&Wire::hello(&from_the_future).bytes()).await;
-    assert_eq!(speaker.hear().await.unwrap().kind, HELLO);
-    speaker.say(&Wire::message(1, b"hi").bytes()).await;
+    raw_peer.write(&RawFrame::hello(&from_the_future).bytes()).await;
+    assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+    raw_peer.write(&RawFrame::message(1, b"hi").bytes()).await;
     assert_eq!(a.frame().await, (NodeId(2), frame(b"hi")));
 }
 
@@ -208,15 +208,15 @@ async fn inbound_incompatible_version_is_refused() {
 async fn outbound_incompatible_version_is_refused() {
     let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let me = identity(1);
-    let mut a = Member::start(listen().await, &me, &[(2, b.local_addr().unwrap())], options());
+    let mut a = Member::start(listen().await, &me, &[(2, b.local_addr().unwrap())], config());
     let (stream, _) = b.accept().await.unwrap();
-    let mut speaker = Speaker { stream };
+    let mut raw_peer = RawPeer { stream };
     let port = a.tcp.local_addr().port().to_le_bytes();
-    assert_eq!(speaker.hear().await.unwrap().head, [&hello([1, 1], &me, 2)[..], &port].concat());
-    speaker.say(&Wire::hello(&hello([7, 9], &identity(2), 1)).bytes()).await;
+    assert_eq!(raw_peer.read_frame().await.unwrap().head, [&hello([1, 1], &me, 2)[..], &port].concat());
+    raw_peer.write(&RawFrame::hello(&hello([7, 9], &identity(2), 1)).bytes()).await;
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
     assert!(reason.contains("node 2 speaks the protocol versions 7 to 9"), "{reason}");
     assert_eq!(shown(&a), Some(PeerRefusalKind::Version));
-    speaker.is_hung_up().await;
+    raw_peer.wait_closed().await;
 }

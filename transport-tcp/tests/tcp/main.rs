@@ -4,19 +4,19 @@
 
 mod addresses;
 mod bounds;
+mod captured_log;
 #[cfg(feature = "tls")]
 mod certificates;
 mod clones;
 mod delivery;
 mod floods;
 mod handshake;
-mod hostile;
-mod journal;
+mod invalid_input;
 mod member;
 mod moved;
+mod mutated_traffic;
 #[cfg(feature = "tls")]
-mod recipe;
+mod openssl_commands;
+mod raw_peer;
 mod reconnects;
 mod secrets;
-mod speaker;
-mod strangers;

@@ -10,12 +10,12 @@ use consensus_api::{
     ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
     TransportEvent,
 };
-use quorate_transport_tcp::{Listener, Options, Tcp};
+use quorate_transport_tcp::{Listener, Tcp, TcpConfig};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
 /// Generous timeout, which only a failing test reaches.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An attached transport.
 pub(crate) struct Member {
@@ -35,21 +35,17 @@ pub(crate) fn identity(node: u64) -> Identity {
 }
 
 /// Returns a configuration with a short backoff, which keeps the tests fast.
-pub(crate) fn options() -> Options {
-    Options {
-        reconnect_wait_min: Duration::from_millis(2),
-        reconnect_wait_max: Duration::from_millis(20),
-        ..Options::default()
-    }
+pub(crate) fn config() -> TcpConfig {
+    TcpConfig::default().backoff_min(Duration::from_millis(2)).backoff_max(Duration::from_millis(20))
 }
 
 pub(crate) async fn listen() -> Listener {
-    crate::journal::start();
+    crate::captured_log::start();
     Tcp::listen("127.0.0.1:0").await.unwrap()
 }
 
 /// Returns an address without a listener. The socket reserves the port, which another test could otherwise bind.
-pub(crate) fn nowhere() -> (TcpSocket, SocketAddr) {
+pub(crate) fn dead_address() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = socket.local_addr().unwrap();
@@ -69,9 +65,9 @@ impl Member {
         listener: Listener,
         identity: &Identity,
         peers: &[(u64, SocketAddr)],
-        options: Options,
+        config: TcpConfig,
     ) -> Self {
-        Self::attach(listener.with_peers(identity.node, peers).with_options(options), identity)
+        Self::attach(listener.with_peers(identity.node, peers).with_config(config), identity)
     }
 
     /// Attaches a transport that the test has configured itself.
@@ -81,46 +77,46 @@ impl Member {
     }
 
     /// Starts nodes 1 and 2 as peers, with `configure` applied to each transport.
-    pub(crate) async fn pair_with(equip: impl Fn(Tcp, u64) -> Tcp) -> [Self; 2] {
+    pub(crate) async fn pair_with(configure: impl Fn(Tcp, u64) -> Tcp) -> [Self; 2] {
         let (a, b) = (listen().await, listen().await);
         let peers = [(1, a.local_addr()), (2, b.local_addr())];
         [(a, 1), (b, 2)].map(|(listener, node)| {
-            let tcp = listener.with_peers(node, peers).with_options(options());
-            Self::attach(equip(tcp, node), &identity(node))
+            let tcp = listener.with_peers(node, peers).with_config(config());
+            Self::attach(configure(tcp, node), &identity(node))
         })
     }
 
     /// Starts node 1 with an unreachable peer 2, which the test can impersonate. Also returns the address of node 1, and the socket that
     /// reserves the address of node 2.
     pub(crate) async fn alone() -> (Self, SocketAddr, TcpSocket) {
-        let (held, nowhere) = nowhere();
-        let member = Self::start(listen().await, &identity(1), &[(2, nowhere)], options());
+        let (held, dead_address) = dead_address();
+        let member = Self::start(listen().await, &identity(1), &[(2, dead_address)], config());
         let address = member.tcp.local_addr();
         (member, address, held)
     }
 
     /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test impersonates.
-    pub(crate) async fn dialling(options: Options) -> (Self, TcpListener) {
+    pub(crate) async fn dialling(config: TcpConfig) -> (Self, TcpListener) {
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        (Self::start(listen().await, &identity(1), &[(2, peer.local_addr().unwrap())], options), peer)
+        (Self::start(listen().await, &identity(1), &[(2, peer.local_addr().unwrap())], config), peer)
     }
 
     /// Starts nodes 1 and 2 as peers, without waiting for a connection.
-    pub(crate) async fn pair(options: Options) -> (Self, Self) {
-        Self::pair_as([identity(1), identity(2)], options).await
+    pub(crate) async fn pair(config: TcpConfig) -> (Self, Self) {
+        Self::pair_as([identity(1), identity(2)], config).await
     }
 
-    pub(crate) async fn pair_as(identities: [Identity; 2], options: Options) -> (Self, Self) {
+    pub(crate) async fn pair_as(identities: [Identity; 2], config: TcpConfig) -> (Self, Self) {
         let (a, b) = (listen().await, listen().await);
         let peers = [(1, a.local_addr()), (2, b.local_addr())];
-        let a = Self::start(a, &identities[0], &peers, options.clone());
-        let b = Self::start(b, &identities[1], &peers, options);
+        let a = Self::start(a, &identities[0], &peers, config.clone());
+        let b = Self::start(b, &identities[1], &peers, config);
         (a, b)
     }
 
     /// Starts nodes 1 and 2 as peers, and waits until both are connected.
-    pub(crate) async fn connected_pair(options: Options) -> (Self, Self) {
-        let (mut a, mut b) = Self::pair(options).await;
+    pub(crate) async fn connected_pair(config: TcpConfig) -> (Self, Self) {
+        let (mut a, mut b) = Self::pair(config).await;
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         b.until(&TransportEvent::Connected(NodeId(1))).await;
         (a, b)
@@ -132,7 +128,7 @@ impl Member {
 
     pub(crate) async fn next(&mut self) -> TransportEvent {
         let next = poll_fn(|cx| self.tcp.poll_arrival(cx));
-        timeout(PATIENCE, next).await.expect("something arrives")
+        timeout(TIMEOUT, next).await.expect("something arrives")
     }
 
     /// Waits for the event `awaited`, and discards earlier events.
@@ -166,7 +162,7 @@ impl Member {
     }
 
     /// Sends a frame in each direction between node 1 (`self`) and node 2, and asserts that both frames arrive.
-    pub(crate) async fn talk(&mut self, other: &mut Self) {
+    pub(crate) async fn exchange_frames(&mut self, other: &mut Self) {
         self.send(2, Lane::Data, &frame(b"there"));
         assert_eq!(other.frame().await, (NodeId(1), frame(b"there")));
         other.send(1, Lane::Bulk, &frame(b"and back"));
@@ -174,7 +170,7 @@ impl Member {
     }
 
     /// Returns all events that arrive within `wait`.
-    pub(crate) async fn for_a_while(&mut self, wait: Duration) -> Vec<TransportEvent> {
+    pub(crate) async fn events_within(&mut self, wait: Duration) -> Vec<TransportEvent> {
         let mut arrivals = Vec::new();
         let gather = async {
             loop {

@@ -3,28 +3,28 @@
 use std::time::Duration;
 
 use consensus_api::{ConnectionState, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
-use quorate_transport_tcp::{Options, Tcp};
+use quorate_transport_tcp::Tcp;
 
-use crate::journal::lines_with;
-use crate::member::{Member, frame, identity, listen, nowhere, options};
+use crate::captured_log::lines_with;
+use crate::member::{Member, config, dead_address, frame, identity, listen};
 
 /// The log has the address that node 2 had before all machines moved. Node 1 is configured with the current address.
 #[tokio::test]
 async fn stale_log_address_falls_back_to_configured_address() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
-    let (_held, before) = nowhere();
-    let mut a = Member::start(a, &identity(1), &peers, options());
+    let (_held, before) = dead_address();
+    let mut a = Member::start(a, &identity(1), &peers, config());
     a.tcp.set_address(NodeId(2), &before.to_string());
-    let mut b = Member::start(b, &identity(2), &peers, options());
+    let mut b = Member::start(b, &identity(2), &peers, config());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.until_open().await;
-    a.talk(&mut b).await;
+    a.exchange_frames(&mut b).await;
     assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string());
     // Setting the address that is already in use causes no reconnect.
     a.tcp.set_address(NodeId(2), &peers[1].1.to_string());
-    a.talk(&mut b).await;
-    assert_eq!(a.for_a_while(Duration::from_millis(50)).await, []);
+    a.exchange_frames(&mut b).await;
+    assert_eq!(a.events_within(Duration::from_millis(50)).await, []);
 }
 
 /// Node 3 now listens at the former address of node 2.
@@ -32,13 +32,13 @@ async fn stale_log_address_falls_back_to_configured_address() {
 async fn other_member_at_old_address_is_skipped() {
     let (a, b, c) = (listen().await, listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr()), (3, c.local_addr())];
-    let _c = Member::start(c, &identity(3), &[], options());
-    let mut a = Member::start(a, &identity(1), &peers[..2], options());
+    let _c = Member::start(c, &identity(3), &[], config());
+    let mut a = Member::start(a, &identity(1), &peers[..2], config());
     a.tcp.set_address(NodeId(2), &peers[2].1.to_string());
-    let mut b = Member::start(b, &identity(2), &peers, options());
+    let mut b = Member::start(b, &identity(2), &peers, config());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.until_open().await;
-    a.talk(&mut b).await;
+    a.exchange_frames(&mut b).await;
 }
 
 /// Both addresses lead to the peer, and the address from the log takes precedence over the configured address.
@@ -47,8 +47,8 @@ async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let port = b.local_addr().port();
     let (given, set) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
-    let mut b = Member::attach(b.with_peers(2, [(1, "127.0.0.1:0")]).with_options(options()), &identity(2));
-    let a = listen().await.with_peers(1, [(2, given)]).with_options(options());
+    let mut b = Member::attach(b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()), &identity(2));
+    let a = listen().await.with_peers(1, [(2, given)]).with_config(config());
     let mut a = Member::attach(a, &identity(1));
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.tcp.set_address(NodeId(2), &set);
@@ -61,7 +61,7 @@ async fn working_log_address_overrides_configured_address() {
 
 #[tokio::test]
 async fn invalid_address_is_refused_at_once() {
-    crate::journal::start();
+    crate::captured_log::start();
     let refused = Tcp::bind(1, [(1, "127.0.0.1")]).await.unwrap_err().to_string();
     assert!(refused.contains("it has no port; write 127.0.0.1:PORT"), "{refused}");
     let refused = Tcp::listen(":7000").await.unwrap_err().to_string();
@@ -88,12 +88,12 @@ async fn invalid_address_is_refused_at_once() {
 
 #[tokio::test]
 async fn peer_outage_and_recovery_are_logged_once() {
-    let (held, gone) = nowhere();
+    let (held, gone) = dead_address();
     let a = listen().await;
     let at_a = a.local_addr();
-    let options = Options { silence_max: Duration::from_millis(100), ..options() };
-    let mut a = Member::start(a, &identity(1), &[(2, gone)], options.clone());
-    let lines = |words: &str| lines_with(&[words, &gone.to_string()]);
+    let config = config().idle_timeout(Duration::from_millis(100));
+    let mut a = Member::start(a, &identity(1), &[(2, gone)], config.clone());
+    let lines = |text: &str| lines_with(&[text, &gone.to_string()]);
     while a.tcp.peers()[0].refusal.is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -103,7 +103,7 @@ async fn peer_outage_and_recovery_are_logged_once() {
     assert!(why.reason.contains("refused"), "{}", why.reason);
     drop(held);
     let b = crate::reconnects::listen_again(gone).await;
-    let _b = Member::start(b, &identity(2), &[(1, at_a)], options);
+    let _b = Member::start(b, &identity(2), &[(1, at_a)], config);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     assert_eq!((lines("out of reach"), lines("reconnected")), (1, 1));
     assert_eq!(a.tcp.peers()[0].refusal, None);

@@ -5,8 +5,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Duration, timeout};
 
-use crate::member::{Member, frame, identity, listen, nowhere, options};
-use crate::speaker::{HELLO, Speaker, Wire, hello};
+use crate::member::{Member, config, dead_address, frame, identity, listen};
+use crate::raw_peer::{HELLO, RawFrame, RawPeer, hello};
 
 /// Number of replayed connections.
 const PLAYS: u64 = 300;
@@ -15,7 +15,7 @@ const PLAYS: u64 = 300;
 async fn recorded() -> Vec<u8> {
     let answerer = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = answerer.local_addr().unwrap();
-    let mut member = Member::start(listen().await, &identity(2), &[(1, at)], options());
+    let mut member = Member::start(listen().await, &identity(2), &[(1, at)], config());
     for number in 0..20_u8 {
         let lane = if number % 3 == 0 { Lane::Control } else { Lane::Data };
         member.send(1, lane, &frame(&vec![number; usize::from(number) * 40]));
@@ -26,7 +26,7 @@ async fn recorded() -> Vec<u8> {
     let mut rest = vec![0; usize::from(bytes[8])];
     stream.read_exact(&mut rest).await.unwrap();
     bytes.extend(rest);
-    stream.write_all(&Wire::hello(&hello([1, 1], &identity(1), 2)).bytes()).await.unwrap();
+    stream.write_all(&RawFrame::hello(&hello([1, 1], &identity(1), 2)).bytes()).await.unwrap();
     while bytes.len() < 7_600 {
         let mut more = [0; 4_096];
         let read = stream.read(&mut more).await.unwrap();
@@ -36,7 +36,7 @@ async fn recorded() -> Vec<u8> {
 }
 
 /// Returns the next number of a deterministic generator (LCG).
-fn chance(seed: &mut u64) -> usize {
+fn next_random(seed: &mut u64) -> usize {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) as usize
 }
@@ -44,11 +44,11 @@ fn chance(seed: &mut u64) -> usize {
 /// Mutates the bytes after the hello. Repairs the checksums in half of the cases.
 fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
     let mut bytes = session.to_vec();
-    for _ in 0..=chance(seed) % 4 {
-        let at = hello_len + chance(seed) % (bytes.len() - hello_len);
-        match chance(seed) % 4 {
-            0 => bytes[at] ^= 1 << (chance(seed) % 8),
-            1 => bytes[at..].fill(chance(seed) as u8),
+    for _ in 0..=next_random(seed) % 4 {
+        let at = hello_len + next_random(seed) % (bytes.len() - hello_len);
+        match next_random(seed) % 4 {
+            0 => bytes[at] ^= 1 << (next_random(seed) % 8),
+            1 => bytes[at..].fill(next_random(seed) as u8),
             2 => bytes.truncate(at + 1),
             _ => {
                 let again = bytes[at..].to_vec();
@@ -56,7 +56,7 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
             }
         }
     }
-    if chance(seed).is_multiple_of(2) {
+    if next_random(seed).is_multiple_of(2) {
         let mut at = hello_len;
         while at + 32 <= bytes.len() {
             let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
@@ -76,28 +76,29 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
 async fn mutated_traffic_does_not_affect_other_peers() {
     let session = recorded().await;
     let hello_len = 32 + usize::from(session[8]);
-    let (_held, nowhere) = nowhere();
-    let mut a = Member::start(listen().await, &identity(1), &[(2, nowhere), (3, nowhere)], options());
+    let (_held, dead_address) = dead_address();
+    let mut a =
+        Member::start(listen().await, &identity(1), &[(2, dead_address), (3, dead_address)], config());
     let at = a.tcp.local_addr();
-    let honest_life: Identity = identity(3);
-    let mut honest = Speaker::greet(at, &honest_life, 1).await;
+    let honest_identity: Identity = identity(3);
+    let mut honest = RawPeer::connect_as(at, &honest_identity, 1).await;
     let (mut seed, mut sequence) = (7, 0);
     for play in 0..PLAYS {
         let bytes = mutated(&session, hello_len, &mut seed);
         let mut peer = TcpStream::connect(at).await.unwrap();
         let _taken_or_cut_off = peer.write_all(&bytes).await;
         let _ = peer.shutdown().await;
-        let mut said = Vec::new();
-        let ended = timeout(Duration::from_secs(20), peer.read_to_end(&mut said)).await;
+        let mut sent = Vec::new();
+        let ended = timeout(Duration::from_secs(20), peer.read_to_end(&mut sent)).await;
         assert!(ended.is_ok(), "play {play}: it holds on to a peer that has nothing more to say");
-        assert!(said.is_empty() || said[3] == HELLO, "play {play}");
+        assert!(sent.is_empty() || sent[3] == HELLO, "play {play}");
         // Another peer is still served on its existing connection.
         sequence += 1;
-        honest.say(&Wire::message(sequence, &sequence.to_le_bytes()).bytes()).await;
+        honest.write(&RawFrame::message(sequence, &sequence.to_le_bytes()).bytes()).await;
         loop {
-            let (from, heard) = a.frame().await;
+            let (from, received) = a.frame().await;
             if from == NodeId(3) {
-                assert_eq!(heard, frame(&sequence.to_le_bytes()), "play {play}");
+                assert_eq!(received, frame(&sequence.to_le_bytes()), "play {play}");
                 break;
             }
         }

@@ -8,7 +8,7 @@ use quorate_transport_tcp::Tls;
 use crate::member::Member;
 
 /// Returns the shell commands from the documentation of `Tls`.
-fn recipe() -> String {
+fn documented_commands() -> String {
     let source = include_str!("../../src/tls.rs");
     let mut lines = source.lines().skip_while(|line| *line != "/// ```sh").skip(1);
     let block = lines.by_ref().take_while(|line| *line != "/// ```");
@@ -17,8 +17,8 @@ fn recipe() -> String {
     block.join("\n")
 }
 
-fn run(script: &str, folder: &Path) {
-    let output = Command::new("bash").args(["-e", "-c", script]).current_dir(folder).output().unwrap();
+fn run(script: &str, directory: &Path) {
+    let output = Command::new("bash").args(["-e", "-c", script]).current_dir(directory).output().unwrap();
     assert!(output.status.success(), "{script}\n{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -29,19 +29,19 @@ async fn documented_openssl_commands_make_working_certificates() {
         println!("skipped: openssl and bash are needed");
         return;
     }
-    let folder = std::env::temp_dir().join(format!("quorate-recipe-{}", std::process::id()));
-    std::fs::create_dir(&folder).unwrap();
-    let whole = recipe();
-    run(&whole, &folder);
+    let directory = std::env::temp_dir().join(format!("quorate-recipe-{}", std::process::id()));
+    std::fs::create_dir(&directory).unwrap();
+    let whole = documented_commands();
+    run(&whole, &directory);
     // Repeat the per-node commands for node 1.
     let at = whole.match_indices("openssl req").nth(1).unwrap().0;
-    run(&whole[at..].replace("node-2", "node-1").replace("node 2", "node 1"), &folder);
+    run(&whole[at..].replace("node-2", "node-1").replace("node 2", "node 1"), &directory);
     let tls = |id: u64| {
-        let file = |name: String| folder.join(name);
+        let file = |name: String| directory.join(name);
         let (certificate, key) = (file(format!("node-{id}.pem")), file(format!("node-{id}-key.pem")));
         Tls::from_files(certificate, key, file("ca.pem".to_owned())).unwrap()
     };
     let [mut a, mut b] = Member::pair_with(|tcp, id| tcp.with_tls(&tls(id))).await;
-    a.talk(&mut b).await;
-    std::fs::remove_dir_all(&folder).unwrap();
+    a.exchange_frames(&mut b).await;
+    std::fs::remove_dir_all(&directory).unwrap();
 }

@@ -15,11 +15,11 @@ pub(crate) const MESSAGE: u8 = 3;
 pub(crate) const PING: u8 = 4;
 pub(crate) const PONG: u8 = 5;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The fields of a frame, which a test may set to invalid values.
 #[derive(Clone)]
-pub(crate) struct Wire {
+pub(crate) struct RawFrame {
     pub(crate) version: u8,
     pub(crate) kind: u8,
     pub(crate) flags: u16,
@@ -29,7 +29,7 @@ pub(crate) struct Wire {
     pub(crate) sequence: u32,
 }
 
-impl Wire {
+impl RawFrame {
     pub(crate) fn hello(hello: &[u8]) -> Self {
         let (head, body) = (hello.to_vec(), Vec::new());
         Self { version: 0, kind: HELLO, flags: 1, lane: 0, head, body, sequence: 0 }
@@ -76,47 +76,46 @@ pub(crate) fn hello(versions: [u8; 2], me: &Identity, to: u64) -> Vec<u8> {
 }
 
 /// A TCP connection on which a test sends and receives raw frames.
-pub(crate) struct Speaker {
+pub(crate) struct RawPeer {
     pub(crate) stream: TcpStream,
 }
 
-impl Speaker {
+impl RawPeer {
     pub(crate) async fn dial(address: SocketAddr) -> Self {
         Self { stream: TcpStream::connect(address).await.unwrap() }
     }
 
     /// Connects and sends `hello`.
     pub(crate) async fn call(address: SocketAddr, hello: &[u8]) -> Self {
-        let mut speaker = Self::dial(address).await;
-        speaker.say(&Wire::hello(hello).bytes()).await;
-        speaker
+        let mut raw_peer = Self::dial(address).await;
+        raw_peer.write(&RawFrame::hello(hello).bytes()).await;
+        raw_peer
     }
 
     /// Dials and completes the handshake.
-    pub(crate) async fn greet(address: SocketAddr, me: &Identity, to: u64) -> Self {
-        let mut speaker = Self::call(address, &hello([1, 1], me, to)).await;
-        assert_eq!(speaker.hear().await.unwrap().kind, HELLO);
-        speaker
+    pub(crate) async fn connect_as(address: SocketAddr, me: &Identity, to: u64) -> Self {
+        let mut raw_peer = Self::call(address, &hello([1, 1], me, to)).await;
+        assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+        raw_peer
     }
 
     /// Accepts a connection and completes the handshake as node `me`.
     pub(crate) async fn answer(listener: &TcpListener, me: &Identity, peer: u64) -> Self {
-        let (stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
-        let mut speaker = Self { stream };
-        assert_eq!(speaker.hear().await.unwrap().kind, HELLO);
-        speaker.say(&Wire::hello(&hello([1, 1], me, peer)).bytes()).await;
-        speaker
+        let (stream, _) = timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
+        let mut raw_peer = Self { stream };
+        assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+        raw_peer.write(&RawFrame::hello(&hello([1, 1], me, peer)).bytes()).await;
+        raw_peer
     }
 
-    pub(crate) async fn say(&mut self, bytes: &[u8]) {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }
 
     /// Returns the next frame, or `None` if the other side has closed the connection.
-    pub(crate) async fn hear(&mut self) -> Option<Wire> {
+    pub(crate) async fn read_frame(&mut self) -> Option<RawFrame> {
         let mut header = [0; 32];
-        let read =
-            timeout(PATIENCE, self.stream.read_exact(&mut header)).await.expect("an answer or the end");
+        let read = timeout(TIMEOUT, self.stream.read_exact(&mut header)).await.expect("an answer or the end");
         read.ok()?;
         let number = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
         let mut head = vec![0; number(8) as usize];
@@ -124,7 +123,7 @@ impl Speaker {
         self.stream.read_exact(&mut head).await.unwrap();
         self.stream.read_exact(&mut body).await.unwrap();
         let flags = u16::from_le_bytes([header[4], header[5]]);
-        let wire = Wire {
+        let wire = RawFrame {
             version: header[2],
             kind: header[3],
             flags,
@@ -138,7 +137,7 @@ impl Speaker {
     }
 
     /// Waits until the other side closes.
-    pub(crate) async fn is_hung_up(&mut self) {
-        while self.hear().await.is_some() {}
+    pub(crate) async fn wait_closed(&mut self) {
+        while self.read_frame().await.is_some() {}
     }
 }

@@ -7,10 +7,10 @@ use consensus_api::{
     ConnectionState, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, SendError, Transport,
     TransportEvent,
 };
-use quorate_transport_tcp::{Listener, Options, Tcp};
+use quorate_transport_tcp::{Listener, Tcp};
 
-use crate::member::{Member, frame, identity, listen, nowhere, options};
-use crate::speaker::{PING, Speaker, Wire};
+use crate::member::{Member, config, dead_address, frame, identity, listen};
+use crate::raw_peer::{PING, RawFrame, RawPeer};
 
 /// Listens on a port that another listener has just closed.
 pub(crate) async fn listen_again(address: SocketAddr) -> Listener {
@@ -24,14 +24,14 @@ pub(crate) async fn listen_again(address: SocketAddr) -> Listener {
 
 #[tokio::test]
 async fn restarted_peer_reconnects() {
-    let (mut a, b) = Member::connected_pair(options()).await;
+    let (mut a, b) = Member::connected_pair(config()).await;
     let (a_at, b_at) = (a.tcp.local_addr(), b.tcp.local_addr());
     drop(b);
     for incarnation in 0..3u8 {
         a.until(&TransportEvent::Unreachable(NodeId(2))).await;
         let stale = a.tcp.send(NodeId(2), Lane::Control, frame(b"stale"));
         assert_eq!(stale, Err(SendError::Unreachable));
-        let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], options());
+        let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], config());
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         a.send(2, Lane::Control, &frame(&[incarnation]));
         assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
@@ -43,13 +43,13 @@ async fn restarted_peer_reconnects() {
 #[tokio::test]
 async fn starting_peer_is_dialled_without_backoff() {
     let day = Duration::from_secs(24 * 3600);
-    let patient = Options { reconnect_wait_min: day, reconnect_wait_max: day, ..options() };
-    let (held, b_at) = nowhere();
-    let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], patient);
+    let long_backoff = config().backoff_min(day).backoff_max(day);
+    let (held, b_at) = dead_address();
+    let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], long_backoff);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(held);
     for _ in 0..2 {
-        let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], options());
+        let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], config());
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         drop(b);
         a.until(&TransportEvent::Unreachable(NodeId(2))).await;
@@ -58,13 +58,13 @@ async fn starting_peer_is_dialled_without_backoff() {
 
 #[tokio::test]
 async fn never_started_peer_is_reported_unreachable_once() {
-    let (_held, gone) = nowhere();
+    let (_held, gone) = dead_address();
     let peers = [(2, gone.to_string()), (3, "name.invalid:7000".to_owned())];
-    let mut a = Member::attach(listen().await.with_peers(1, &peers).with_options(options()), &identity(1));
-    let mut told = [a.next().await, a.next().await];
-    told.sort_by_key(|arrival| format!("{arrival:?}"));
-    assert_eq!(told, [TransportEvent::Unreachable(NodeId(2)), TransportEvent::Unreachable(NodeId(3))]);
-    assert_eq!(a.for_a_while(Duration::from_millis(100)).await, []);
+    let mut a = Member::attach(listen().await.with_peers(1, &peers).with_config(config()), &identity(1));
+    let mut reports = [a.next().await, a.next().await];
+    reports.sort_by_key(|arrival| format!("{arrival:?}"));
+    assert_eq!(reports, [TransportEvent::Unreachable(NodeId(2)), TransportEvent::Unreachable(NodeId(3))]);
+    assert_eq!(a.events_within(Duration::from_millis(100)).await, []);
 }
 
 #[tokio::test]
@@ -72,33 +72,33 @@ async fn peer_is_reached_by_host_name() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let names = peers.map(|(node, address)| (node, format!("localhost:{}", address.port())));
-    let mut a = Member::attach(a.with_peers(1, &names).with_options(options()), &identity(1));
-    let mut b = Member::start(b, &identity(2), &peers, options());
+    let mut a = Member::attach(a.with_peers(1, &names).with_config(config()), &identity(1));
+    let mut b = Member::start(b, &identity(2), &peers, config());
     a.send(2, Lane::Data, &frame(b"by name"));
     assert_eq!(b.frame().await, (NodeId(1), frame(b"by name")));
 }
 
 #[tokio::test]
 async fn unresponsive_peer_times_out() {
-    let options = Options { silence_max: Duration::from_millis(200), ..options() };
-    let (mut a, b) = Member::dialling(options).await;
+    let config = config().idle_timeout(Duration::from_millis(200));
+    let (mut a, b) = Member::dialling(config).await;
     // The peer's OS still accepts bytes, but no process responds to pings.
     let me = identity(2);
-    let mut answered = Speaker::answer(&b, &me, 1).await;
+    let mut answered = RawPeer::answer(&b, &me, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     // The inbound connection stays idle too.
-    let mut dialled = Speaker::greet(a.tcp.local_addr(), &me, 1).await;
+    let mut dialled = RawPeer::connect_as(a.tcp.local_addr(), &me, 1).await;
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    assert_eq!(answered.hear().await.unwrap().kind, PING);
-    answered.is_hung_up().await;
-    dialled.is_hung_up().await;
+    assert_eq!(answered.read_frame().await.unwrap().kind, PING);
+    answered.wait_closed().await;
+    dialled.wait_closed().await;
 }
 
 #[tokio::test]
 async fn peer_that_stops_reading_times_out() {
-    let options = Options { silence_max: Duration::from_millis(200), ..options() };
-    let (mut a, b) = Member::dialling(options).await;
-    let _reads_nothing = Speaker::answer(&b, &identity(2), 1).await;
+    let config = config().idle_timeout(Duration::from_millis(200));
+    let (mut a, b) = Member::dialling(config).await;
+    let _reads_nothing = RawPeer::answer(&b, &identity(2), 1).await;
     let large = Frame { head: crate::member::bytes(1 << 20, 0), ..Frame::default() };
     for _ in 0..60 {
         a.send(2, Lane::Data, &large);
@@ -108,13 +108,13 @@ async fn peer_that_stops_reading_times_out() {
 
 #[tokio::test]
 async fn idle_connection_stays_open() {
-    let options = Options { silence_max: Duration::from_millis(200), ..options() };
-    let (mut a, mut b) = Member::connected_pair(options).await;
+    let config = config().idle_timeout(Duration::from_millis(200));
+    let (mut a, mut b) = Member::connected_pair(config).await;
     // Open a bulk connection too.
     a.send(2, Lane::Bulk, &frame(b"bulk"));
     b.frame().await;
-    assert_eq!(a.for_a_while(Duration::from_secs(1)).await, []);
-    assert_eq!(b.for_a_while(Duration::from_millis(1)).await, []);
+    assert_eq!(a.events_within(Duration::from_secs(1)).await, []);
+    assert_eq!(b.events_within(Duration::from_millis(1)).await, []);
     a.send(2, Lane::Data, &frame(b"on the same connection"));
     assert_eq!(
         b.next().await,
@@ -126,14 +126,14 @@ async fn idle_connection_stays_open() {
 async fn new_connection_closes_old_connection() {
     let (mut a, a_at, _held) = Member::alone().await;
     let me = identity(2);
-    let mut old = Speaker::greet(a_at, &me, 1).await;
-    old.say(&Wire::message(1, b"first").bytes()).await;
+    let mut old = RawPeer::connect_as(a_at, &me, 1).await;
+    old.write(&RawFrame::message(1, b"first").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"first"));
-    let half = Wire::message(2, b"half a frame").bytes();
-    old.say(&half[..40]).await;
-    let mut new = Speaker::greet(a_at, &me, 1).await;
-    old.is_hung_up().await;
-    new.say(&Wire::message(1, b"second").bytes()).await;
+    let half = RawFrame::message(2, b"half a frame").bytes();
+    old.write(&half[..40]).await;
+    let mut new = RawPeer::connect_as(a_at, &me, 1).await;
+    old.wait_closed().await;
+    new.write(&RawFrame::message(1, b"second").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"second"));
 }
 
@@ -141,24 +141,24 @@ async fn new_connection_closes_old_connection() {
 #[tokio::test]
 async fn lost_bulk_connection_does_not_affect_other_lanes() {
     let me = identity(2);
-    let (mut a, b) = Member::dialling(options()).await;
-    let mut consensus = Speaker::answer(&b, &me, 1).await;
+    let (mut a, b) = Member::dialling(config()).await;
+    let mut consensus = RawPeer::answer(&b, &me, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Bulk, &frame(b"chunk"));
     let (stream, _) = b.accept().await.unwrap();
     drop(stream);
-    assert_eq!(a.for_a_while(Duration::from_millis(50)).await, [], "the peer is there all the time");
+    assert_eq!(a.events_within(Duration::from_millis(50)).await, [], "the peer is there all the time");
     a.send(2, Lane::Data, &frame(b"entry"));
-    while consensus.hear().await.unwrap().head != b"entry" {}
+    while consensus.read_frame().await.unwrap().head != b"entry" {}
 }
 
 #[tokio::test]
 async fn dropped_transport_closes_all_sockets() {
-    let (a, mut b) = Member::connected_pair(options()).await;
+    let (a, mut b) = Member::connected_pair(config()).await;
     let a_at = a.tcp.local_addr();
-    let mut silent = Speaker::dial(a_at).await;
+    let mut silent = RawPeer::dial(a_at).await;
     drop(a);
-    silent.is_hung_up().await;
+    silent.wait_closed().await;
     b.until(&TransportEvent::Unreachable(NodeId(1))).await;
     drop(listen_again(a_at).await);
 }
@@ -166,27 +166,27 @@ async fn dropped_transport_closes_all_sockets() {
 #[tokio::test]
 async fn invalid_setup_fails_at_start() {
     let peers = [(1, "127.0.0.1:0")];
-    let says = |error: consensus_api::TransportError, words: &str| {
-        assert!(error.to_string().contains(words), "{error}");
+    let assert_contains = |error: consensus_api::TransportError, text: &str| {
+        assert!(error.to_string().contains(text), "{error}");
     };
-    says(Tcp::bind(2, &peers).await.unwrap_err(), "node 2 is not among its peers");
-    says(Tcp::bind(1, [(1, "nowhere")]).await.unwrap_err(), "cannot listen on nowhere");
+    assert_contains(Tcp::bind(2, &peers).await.unwrap_err(), "node 2 is not among its peers");
+    assert_contains(Tcp::bind(1, [(1, "nowhere")]).await.unwrap_err(), "cannot listen on nowhere");
     let mut tcp = Tcp::bind(1, &peers).await.unwrap();
     let taken = [(2, tcp.local_addr())];
-    says(Tcp::bind(2, &taken).await.unwrap_err(), "is in use; stop the other process");
-    says(tcp.attach(&identity(2)).unwrap_err(), "bound for node 1, and node 2 attaches it");
-    let wrong = Options { frame_bytes_max: usize::MAX, ..options() };
-    let mut unfit = Tcp::bind(1, &peers).await.unwrap().with_options(wrong);
-    says(
+    assert_contains(Tcp::bind(2, &taken).await.unwrap_err(), "is in use; stop the other process");
+    assert_contains(tcp.attach(&identity(2)).unwrap_err(), "bound for node 1, and node 2 attaches it");
+    let wrong = config().frame_bytes_max(usize::MAX);
+    let mut unfit = Tcp::bind(1, &peers).await.unwrap().with_config(wrong);
+    assert_contains(
         unfit.attach(&identity(1)).unwrap_err(),
         "frame_bytes_max is 18446744073709551615; it may be 1 to 64 MiB",
     );
     let mut elsewhere = Tcp::bind(1, &peers).await.unwrap();
     let attach = move || elsewhere.attach(&identity(1)).unwrap_err();
-    says(std::thread::spawn(attach).join().unwrap(), "within a tokio runtime");
+    assert_contains(std::thread::spawn(attach).join().unwrap(), "within a tokio runtime");
     let me: Identity = identity(1);
     tcp.attach(&me).unwrap();
-    says(tcp.attach(&me).unwrap_err(), "attached already");
+    assert_contains(tcp.attach(&me).unwrap_err(), "attached already");
 }
 
 /// A transport may be bound in one runtime and attached in another.
@@ -197,8 +197,8 @@ fn transport_moves_between_runtimes() {
     let (a, b) = runtime().block_on(async { (listen().await, listen().await) });
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     runtime().block_on(async {
-        let mut a = Member::start(a, &identity(1), &peers, options());
-        let mut b = Member::start(b, &identity(2), &peers, options());
+        let mut a = Member::start(a, &identity(1), &peers, config());
+        let mut b = Member::start(b, &identity(2), &peers, config());
         a.send(2, Lane::Data, &frame(b"moved"));
         assert_eq!(b.frame().await.1, frame(b"moved"));
     });
@@ -206,13 +206,13 @@ fn transport_moves_between_runtimes() {
 
 #[tokio::test]
 async fn peer_can_be_added_moved_and_removed() {
-    let mut a = Member::start(listen().await, &identity(1), &[], options());
+    let mut a = Member::start(listen().await, &identity(1), &[], config());
     let a_at = a.tcp.local_addr();
     let me = identity(2);
     // The unknown peer is refused. Once the peer is added, both directions connect.
     let b = listen().await;
     let first = b.local_addr();
-    let mut b = Member::start(b, &me, &[(1, a_at)], options());
+    let mut b = Member::start(b, &me, &[(1, a_at)], config());
     assert!(b.refusal().await.1.contains("node 2 is not among the peers of node 1"));
     a.tcp.set_address(NodeId(2), &first.to_string());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
@@ -226,7 +226,7 @@ async fn peer_can_be_added_moved_and_removed() {
     a.tcp.set_address(NodeId(2), &again.local_addr().to_string());
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(b);
-    let mut moved = Member::start(again, &me, &[(1, a_at)], options());
+    let mut moved = Member::start(again, &me, &[(1, a_at)], config());
     a.until_open().await;
     a.send(2, Lane::Data, &frame(b"here"));
     assert_eq!(moved.frame().await.1, frame(b"here"));
@@ -248,10 +248,10 @@ async fn peer_can_be_added_moved_and_removed() {
 
 #[tokio::test]
 async fn status_shows_state_of_every_connection() {
-    let (_held, gone) = nowhere();
+    let (_held, gone) = dead_address();
     let b = listen().await;
     let peers = [(2, b.local_addr()), (3, gone)];
-    let mut a = Member::start(listen().await, &identity(1), &peers, options());
+    let mut a = Member::start(listen().await, &identity(1), &peers, config());
     let shown = a.tcp.peers();
     assert_eq!(shown.iter().map(|peer| peer.peer).collect::<Vec<_>>(), [NodeId(2), NodeId(3)]);
     assert!(shown.iter().all(|peer| peer.reach == ConnectionState::Untried && !peer.calls));
@@ -264,13 +264,13 @@ async fn status_shows_state_of_every_connection() {
     let b_at = b.local_addr();
     let wrong = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
     let a_at = a.tcp.local_addr();
-    let b = Member::start(b, &wrong, &[(1, a_at)], options());
+    let b = Member::start(b, &wrong, &[(1, a_at)], config());
     a.refusal().await;
     let refusal = a.tcp.peers()[0].refusal.clone().unwrap();
     assert_eq!(refusal.kind, PeerRefusalKind::Engine);
     assert!(refusal.reason.contains("run one engine on all nodes"), "{}", refusal.reason);
     drop(b);
-    let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], options());
+    let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], config());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     b.until(&TransportEvent::Connected(NodeId(1))).await;
     let shown = &a.tcp.peers()[0];

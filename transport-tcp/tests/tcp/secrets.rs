@@ -5,38 +5,38 @@ use std::time::Duration;
 use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Secret, Tcp};
 
-use crate::member::{Member, frame, identity, listen, nowhere, options};
-use crate::speaker::{HELLO, REFUSAL, Speaker, Wire, hello};
+use crate::member::{Member, config, dead_address, frame, identity, listen};
+use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
 
 const PROOF: u8 = 6;
-const A_WHILE: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 const SAME: &str = "the very same secret";
 
-fn secret(words: &str) -> Secret {
-    Secret::new(words).unwrap()
+fn secret(text: &str) -> Secret {
+    Secret::new(text).unwrap()
 }
 
 /// Starts 2 members with these secrets, without waiting for a connection.
 async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
-    let equip = |tcp: Tcp, node: u64| match &secrets[node as usize - 1] {
+    let configure = |tcp: Tcp, node: u64| match &secrets[node as usize - 1] {
         Some(secret) => tcp.with_secret(secret.clone()),
         None => tcp,
     };
-    Member::pair_with(equip).await
+    Member::pair_with(configure).await
 }
 
 /// Asserts that both members report a refusal that contains `text`, that both show it in their status, and that no frame arrives.
-async fn refuse_each_other(mut members: [Member; 2], words: &str) {
+async fn refuse_each_other(mut members: [Member; 2], text: &str) {
     for (at, other) in [(0, 2), (1, 1)] {
         members[at].send(other, consensus_api::Lane::Data, &frame(b"not for you"));
         let (peer, reason) = members[at].refusal().await;
         assert_eq!(peer, Some(NodeId(other)));
-        assert!(reason.contains(words), "{reason:?} lacks {words:?}");
+        assert!(reason.contains(text), "{reason:?} lacks {text:?}");
         let shown = members[at].tcp.peers()[0].refusal.clone().unwrap();
         assert_eq!(shown.kind, PeerRefusalKind::Secret);
     }
     for member in &mut members {
-        for arrival in member.for_a_while(A_WHILE).await {
+        for arrival in member.events_within(QUIET_PERIOD).await {
             let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
             assert!(expected, "{arrival:?} came after the refusal");
         }
@@ -45,13 +45,13 @@ async fn refuse_each_other(mut members: [Member; 2], words: &str) {
 
 #[tokio::test]
 async fn same_secret_connects() {
-    let [mut a, mut b] = pair([SAME, SAME].map(|words| Some(secret(words)))).await;
-    a.talk(&mut b).await;
+    let [mut a, mut b] = pair([SAME, SAME].map(|text| Some(secret(text)))).await;
+    a.exchange_frames(&mut b).await;
 }
 
 #[tokio::test]
 async fn different_secret_is_refused() {
-    let members = pair([SAME, "another secret, alas"].map(|words| Some(secret(words)))).await;
+    let members = pair([SAME, "another secret, alas"].map(|text| Some(secret(text)))).await;
     refuse_each_other(members, "were given different secrets; give all nodes the same").await;
 }
 
@@ -75,12 +75,12 @@ async fn utf_16_secret_file_matches_old_and_new_versions() {
         let [mut a, mut b] = pair([Some(ours.clone()), Some(theirs)]).await;
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         b.until(&TransportEvent::Connected(NodeId(1))).await;
-        a.talk(&mut b).await;
+        a.exchange_frames(&mut b).await;
     }
 }
 
 /// Returns a hello that offers and requires a proof of the secret.
-fn promising(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
+fn hello_with_secret(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
     let mut bytes = hello([1, 1], me, 1);
     let tail = bytes.len() - 40;
     bytes[tail..tail + 8].copy_from_slice(&[3, 0, 0, 0, 2, 0, 0, 0]);
@@ -90,21 +90,21 @@ fn promising(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
 
 #[tokio::test]
 async fn guessed_proof_is_refused_and_nonce_is_fresh() {
-    let (_held, nowhere) = nowhere();
-    let tcp = listen().await.with_peers(1, [(2, nowhere)]).with_options(options());
+    let (_held, dead_address) = dead_address();
+    let tcp = listen().await.with_peers(1, [(2, dead_address)]).with_config(config());
     let mut a = Member::attach(tcp.with_secret(secret(SAME)), &identity(1));
     let me = identity(2);
     let mut nonces = Vec::new();
     for _ in 0..2 {
         // The peer sends the same hello each time, and guesses the proof.
-        let mut speaker = Speaker::call(a.tcp.local_addr(), &promising(&me, [7; 32])).await;
-        let answer = speaker.hear().await.unwrap();
+        let mut raw_peer = RawPeer::call(a.tcp.local_addr(), &hello_with_secret(&me, [7; 32])).await;
+        let answer = raw_peer.read_frame().await.unwrap();
         assert_eq!(answer.kind, HELLO);
         nonces.push(answer.head[answer.head.len() - 32..].to_vec());
-        speaker.say(&Wire { kind: PROOF, sequence: 1, ..Wire::hello(&[9; 32]) }.bytes()).await;
-        let refusal = speaker.hear().await.unwrap();
+        raw_peer.write(&RawFrame { kind: PROOF, sequence: 1, ..RawFrame::hello(&[9; 32]) }.bytes()).await;
+        let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 9), "nothing is proven to it before");
-        speaker.is_hung_up().await;
+        raw_peer.wait_closed().await;
     }
     assert_ne!(nonces[0], nonces[1], "what was good for one connection is not for the next");
     assert!(a.refusal().await.1.contains("different secrets"));
@@ -112,16 +112,16 @@ async fn guessed_proof_is_refused_and_nonce_is_fresh() {
 
 #[tokio::test]
 async fn unauthenticated_connection_does_not_displace_peer() {
-    let [mut a, mut b] = pair([SAME, SAME].map(|words| Some(secret(words)))).await;
-    a.talk(&mut b).await;
+    let [mut a, mut b] = pair([SAME, SAME].map(|text| Some(secret(text)))).await;
+    a.exchange_frames(&mut b).await;
     // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.
-    let mut rogue = Speaker::call(a.tcp.local_addr(), &promising(&identity(2), [7; 32])).await;
-    assert_eq!(rogue.hear().await.unwrap().kind, HELLO);
+    let mut rogue = RawPeer::call(a.tcp.local_addr(), &hello_with_secret(&identity(2), [7; 32])).await;
+    assert_eq!(rogue.read_frame().await.unwrap().kind, HELLO);
     b.send(1, consensus_api::Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
-    rogue.say(&Wire::message(1, b"let me in").bytes()).await;
-    rogue.is_hung_up().await;
+    rogue.write(&RawFrame::message(1, b"let me in").bytes()).await;
+    rogue.wait_closed().await;
     b.send(1, consensus_api::Lane::Data, &frame(b"still")); // on the connection it had
     assert_eq!(a.frame().await, (NodeId(2), frame(b"still")));
-    assert_eq!(b.for_a_while(A_WHILE).await, []);
+    assert_eq!(b.events_within(QUIET_PERIOD).await, []);
 }
