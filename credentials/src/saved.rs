@@ -51,7 +51,11 @@ pub(crate) mod tests {
             assert_eq!(text(&saved).as_deref(), Some("a secret\r\n"), "{saved:?}");
         }
         for saved in &encodings("Müller & Söhne")[..4] {
-            assert_eq!(text(saved).as_deref(), Some("Müller & Söhne"), "with a mark, any letters: {saved:?}");
+            assert_eq!(
+                text(saved).as_deref(),
+                Some("Müller & Söhne"),
+                "non-ASCII text with a byte order mark: {saved:?}"
+            );
         }
         assert_eq!(text(b"").as_deref(), Some(""));
         for none in [&[0xff, 0xfe, 1][..], &[0xff, 0xfe, 0, 0xd8], &[0x80, 1, 2], &[0xff], &[1, 0, 1, 1]] {

@@ -183,7 +183,10 @@ mod tests {
         assert!(!secret(2).is_proof(&proof, Side::Caller, b"hello", b"you too"));
         assert!(!secret(1).is_proof(&proof, Side::Called, b"hello", b"you too"));
         assert!(!secret(1).is_proof(&proof, Side::Caller, b"hello", b"you to0"));
-        assert!(!secret(1).is_proof(&proof, Side::Caller, b"helloy", b"ou too"), "where one ends counts");
+        assert!(
+            !secret(1).is_proof(&proof, Side::Caller, b"helloy", b"ou too"),
+            "the boundary between the hellos is authenticated"
+        );
         for len in 0..PROOF_BYTES {
             assert!(!secret(1).is_proof(&proof[..len], Side::Caller, b"hello", b"you too"));
         }
@@ -234,7 +237,11 @@ mod tests {
             assert_eq!(Secret::saved(&saved).unwrap().key, expected, "{saved:?}");
         }
         let random = [0xff; 32];
-        assert_eq!(Secret::saved(&random).unwrap().key, Key::new(&random).unwrap(), "it need not be text");
+        assert_eq!(
+            Secret::saved(&random).unwrap().key,
+            Key::new(&random).unwrap(),
+            "a binary secret is valid"
+        );
         let file = std::env::temp_dir().join(format!("quorate-secret-{}", std::process::id()));
         std::fs::write(&file, "0123456789abcdef\n").unwrap();
         let from_file = Secret::from_file(&file).unwrap();

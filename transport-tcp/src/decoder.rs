@@ -1,4 +1,4 @@
-//! [`Decoder`]: turns the bytes of one direction of a connection into checked frames.
+//! [`Decoder`]: turns the inbound bytes of a connection into checked frames.
 
 use std::io;
 

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!  0  u16  magic, the bytes "qF"
-//!  2  u8   protocol version; 0 until the handshake has agreed on one
+//!  2  u8   protocol version; 0 until the handshake has negotiated a version
 //!  3  u8   kind
 //!  4  u16  flags; bit 0: a receiver that does not know the kind must close
 //!  6  u8   lane         7  u8  reserved, 0
 //!  8  u32  length of the head
 //! 12  u32  length of the body
-//! 16  u32  group; 0 is the only one so far
+//! 16  u32  group; always 0 so far
 //! 20  u32  sequence: the frames sent before on this connection
 //! 24  u32  CRC32C over head and body
 //! 28  u32  CRC32C over bytes 0 .. 28
@@ -26,7 +26,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const MAGIC: [u8; 2] = *b"qF";
 /// The version in the header of handshake frames, whose layout never changes.
 pub(crate) const VERSION_UNAGREED: u8 = 0;
-/// The consensus group of a frame; there is only one so far.
+/// The consensus group of a frame; only group 0 exists so far.
 pub(crate) const GROUP: u32 = 0;
 /// Flag: a receiver that does not know the kind must close the connection.
 const MANDATORY: u16 = 1;

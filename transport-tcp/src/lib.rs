@@ -15,7 +15,7 @@
 //! let peers = [(1, "127.0.0.1:0"), (2, "10.0.0.2:7000"), (3, "node-3.example:7000")];
 //! let transport = Tcp::bind(1, &peers).await?;
 //!
-//! // If peers dial another address than the one listened on, or the defaults do not fit:
+//! // If the listen address differs from the address that peers dial, or the defaults do not fit:
 //! let listener = Tcp::listen("127.0.0.1:0").await?;
 //! let config = TcpConfig::default().frame_bytes_max(4 << 20);
 //! let transport = listener.with_peers(1, &peers).with_config(config);

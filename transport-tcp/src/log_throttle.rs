@@ -87,7 +87,7 @@ mod tests {
         throttle.may_log_at(1, begin);
         throttle.may_log_at(1, begin + WAIT_MIN);
         assert_eq!(throttle.may_log_at(1, begin + WAIT_MAX * 3), Some(0));
-        assert_eq!(throttle.may_log_at(1, begin + WAIT_MAX * 3 + WAIT_MIN), Some(0), "from the beginning");
+        assert_eq!(throttle.may_log_at(1, begin + WAIT_MAX * 3 + WAIT_MIN), Some(0), "the interval is reset");
     }
 
     #[test]

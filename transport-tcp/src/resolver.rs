@@ -135,7 +135,7 @@ mod tests {
         });
         end.recv_timeout(TIMEOUT).expect("the runtime ends");
         let waiting = lookups()["silent"].len();
-        assert_eq!(waiting, 1, "of the callers that have gone, only the last is still there");
+        assert_eq!(waiting, 1, "cancelled callers are pruned, except the last");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let found = runtime.block_on(async {
             let mut late = pin!(shared_lookup("silent".to_owned(), hanging_lookup));
@@ -144,7 +144,7 @@ mod tests {
             late.await.unwrap()
         });
         assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 7))]);
-        assert_eq!(LOOKUP_COUNT.load(Ordering::Relaxed), 1, "all have waited for one lookup");
+        assert_eq!(LOOKUP_COUNT.load(Ordering::Relaxed), 1, "all callers shared 1 lookup");
     }
 
     #[tokio::test]

@@ -73,7 +73,7 @@ impl Tcp {
         Ok(Listener::new(listener, address)?.with_peers(me, peers))
     }
 
-    /// Listens on another address than the one that peers dial, such as `0.0.0.0:7000`, or on a port that the system chooses, such as
+    /// Listens on an address other than the address that peers dial, such as `0.0.0.0:7000`, or on a port that the system chooses, such as
     /// `127.0.0.1:0`.
     ///
     /// # Errors
@@ -125,7 +125,7 @@ impl Tcp {
         if self.resolver.is_some() {
             return Ok(());
         }
-        // This node's own address may be empty; otherwise it is the one announced to peers.
+        // This node's own address may be empty; otherwise it is advertised to peers.
         let may_lack = |peer, address: &str| peer == self.me && address.is_empty();
         for (peer, address) in peers.clone().iter().filter(|(peer, address)| !may_lack(*peer, address)) {
             let checked = address.parse::<Address>();

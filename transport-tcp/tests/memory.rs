@@ -40,7 +40,8 @@ fn attach(listener: Listener, node: u64, peers: [(u64, std::net::SocketAddr); 2]
 
 async fn next_frame(tcp: &mut Tcp) -> Frame {
     loop {
-        let next = timeout(TIMEOUT, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("something arrives");
+        let next =
+            timeout(TIMEOUT, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("an event arrives in time");
         if let TransportEvent::Frame { frame, .. } = next {
             return frame;
         }

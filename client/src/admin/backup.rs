@@ -20,7 +20,7 @@ use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, Answered, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
 
 /// Request number on a backup connection, which carries only 1 request.
 const NUMBER: u64 = 1;
@@ -44,7 +44,7 @@ struct BackupConnection<'a> {
 /// A frame that a member sends during a backup or a restore.
 enum BackupFrame {
     Chunk(Bytes),
-    Answer(Answered),
+    Answer(CallResult),
 }
 
 impl<'a> BackupConnection<'a> {
@@ -103,14 +103,16 @@ impl AdminClient {
     /// no leader. Calls `described` with the backup's metadata as soon as the header has arrived; the checksum is still 0 then.
     ///
     /// # Errors
-    /// As for [`backup`](Self::backup).
+    /// The errors of [`backup`](Self::backup).
     pub async fn backup_with(
         &self,
         mut to: impl AsyncWrite + Unpin + Send,
         is_local: bool,
         described: impl FnOnce(&BackupInfo) + Send,
     ) -> Result<BackupInfo, Error> {
-        let mut last = Error::Refused { reason: "the admin client knows no member; give it some".to_owned() };
+        let mut last = Error::Refused {
+            reason: "the admin client knows no member; configure at least 1 address".to_owned(),
+        };
         for (address, remote) in &self.members {
             let mut connection =
                 match BackupConnection::begin(address, remote, AdminCall::Backup { is_local }).await {

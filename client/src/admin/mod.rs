@@ -121,7 +121,7 @@ impl AdminClient {
     /// Returns the leader's current membership.
     ///
     /// # Errors
-    /// As for [`Node::members`](node::Node::members).
+    /// The errors of [`Node::members`](node::Node::members).
     pub async fn members(&self) -> Result<Membership, Error> {
         let answer = self.ask(AdminCall::Members).await?;
         Membership::decode(&answer).map_err(|_| invalid(WireError("no valid membership")))
@@ -142,7 +142,7 @@ impl AdminClient {
     /// Promotes a learner to voter. See [`Node::promote`](node::Node::promote).
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner).
+    /// The errors of [`add_learner`](Self::add_learner).
     pub async fn promote(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.change(AdminCall::Promote { node: node.into() }).await
     }
@@ -150,7 +150,7 @@ impl AdminClient {
     /// Removes a member. See [`Node::remove`](node::Node::remove).
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner).
+    /// The errors of [`add_learner`](Self::add_learner).
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.change(AdminCall::Remove { node: node.into(), forced: false }).await
     }
@@ -158,7 +158,7 @@ impl AdminClient {
     /// Forces the removal of a member. See [`Node::force_remove`](node::Node::force_remove).
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner).
+    /// The errors of [`add_learner`](Self::add_learner).
     pub async fn force_remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.change(AdminCall::Remove { node: node.into(), forced: true }).await
     }
@@ -166,7 +166,7 @@ impl AdminClient {
     /// Changes the peer address of a member. See [`Node::set_address`](node::Node::set_address).
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner).
+    /// The errors of [`add_learner`](Self::add_learner).
     pub async fn set_address(
         &self,
         node: impl Into<NodeId>,
@@ -178,7 +178,7 @@ impl AdminClient {
     /// Transfers leadership. See [`Node::transfer_leadership`](node::Node::transfer_leadership).
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner).
+    /// The errors of [`add_learner`](Self::add_learner).
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), Error> {
         self.change(AdminCall::TransferLeadership { to }).await
     }
@@ -202,7 +202,9 @@ impl AdminClient {
             let reason = format!("an address has at most {} bytes", Membership::ADDRESS_BYTES_MAX);
             return Err(Error::Refused { reason });
         }
-        let mut last = Error::Refused { reason: "the admin client knows no member; give it some".to_owned() };
+        let mut last = Error::Refused {
+            reason: "the admin client knows no member; configure at least 1 address".to_owned(),
+        };
         for (_, remote) in &self.members {
             let answer = if call.is_read_only() {
                 let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_ANSWER });

@@ -148,7 +148,7 @@ mod tests {
         let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
         let mut errors = errors.iter().cycle().cloned();
         loop {
-            let error = errors.next().expect("they come again and again");
+            let error = errors.next().expect("the cycle is endless");
             if let Err(end) = attempts.failed(error).await {
                 break end;
             }

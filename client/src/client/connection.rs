@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::lock::lock;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, ANSWER_BYTES_MAX, Answered, Call, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, ANSWER_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
 
 /// Maximum number of requests queued for writing; further callers wait.
 const QUEUE_MAX: usize = 256;
@@ -21,14 +21,14 @@ const QUEUE_MAX: usize = 256;
 const CONNECTION_LOST: &str = "the connection to the member that was asked broke";
 
 /// A reply, and the member's explanation of a missing leader, if any.
-pub(crate) type ReplyAndReason = (Answered, Option<String>);
+pub(crate) type ReplyAndReason = (CallResult, Option<String>);
 
 /// The requests of a connection that wait for a reply.
 #[derive(Debug)]
 struct InFlight {
     /// `None` once the connection has ended.
     replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyAndReason>>>>,
-    /// When the last reply arrived.
+    /// Arrival time of the last reply.
     last_reply_at: Mutex<Instant>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     /// The last request number that was allocated.
     newest: AtomicU64,
     frames: mpsc::Sender<Bytes>,
-    waiting: Arc<InFlight>,
+    in_flight: Arc<InFlight>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -51,14 +51,14 @@ impl Connection {
         let (reader, writer) = socket.into_split();
         let (frames, queue) = mpsc::channel(QUEUE_MAX);
         let replies = Mutex::new(Some(BTreeMap::new()));
-        let waiting = Arc::new(InFlight { replies, last_reply_at: Mutex::new(Instant::now()) });
+        let in_flight = Arc::new(InFlight { replies, last_reply_at: Mutex::new(Instant::now()) });
         let writing = tokio::spawn(write(writer, queue));
-        let reading = tokio::spawn(read(reader, waiting.clone()));
-        Self { address, newest: AtomicU64::new(0), frames, waiting, tasks: [writing, reading] }
+        let reading = tokio::spawn(read(reader, in_flight.clone()));
+        Self { address, newest: AtomicU64::new(0), frames, in_flight, tasks: [writing, reading] }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.frames.is_closed() || lock(&self.waiting.replies).is_none()
+        self.frames.is_closed() || lock(&self.in_flight.replies).is_none()
     }
 
     /// Sends a call and waits for its reply.
@@ -66,7 +66,7 @@ impl Connection {
         let lost = Error::OutcomeUnknown { reason: CONNECTION_LOST };
         let number = self.newest.fetch_add(1, Ordering::Relaxed) + 1;
         let (answer, answered) = oneshot::channel();
-        let Some(_waits) = InFlightGuard::begin(&self.waiting, number, answer) else {
+        let Some(_guard) = InFlightGuard::begin(&self.in_flight, number, answer) else {
             return Err(Error::unreachable(&self.address, "the connection broke"));
         };
         self.frames.send(wire::encode_call(number, call)).await.map_err(|_| lost.clone())?;
@@ -82,24 +82,24 @@ impl Drop for Connection {
 
 /// The entry of a request in [`InFlight`], removed on drop.
 struct InFlightGuard<'a> {
-    waiting: &'a InFlight,
+    in_flight: &'a InFlight,
     number: u64,
     begun: Instant,
 }
 
 impl<'a> InFlightGuard<'a> {
-    fn begin(waiting: &'a InFlight, number: u64, answer: oneshot::Sender<ReplyAndReason>) -> Option<Self> {
-        lock(&waiting.replies).as_mut()?.insert(number, answer);
-        Some(Self { waiting, number, begun: Instant::now() })
+    fn begin(in_flight: &'a InFlight, number: u64, answer: oneshot::Sender<ReplyAndReason>) -> Option<Self> {
+        lock(&in_flight.replies).as_mut()?.insert(number, answer);
+        Some(Self { in_flight, number, begun: Instant::now() })
     }
 }
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        let mut replies = lock(&self.waiting.replies);
+        let mut replies = lock(&self.in_flight.replies);
         let is_abandoned = replies.as_mut().is_some_and(|replies| replies.remove(&self.number).is_some());
         let is_silent =
-            *lock(&self.waiting.last_reply_at) < self.begun && self.begun.elapsed() >= IDLE_TIMEOUT;
+            *lock(&self.in_flight.last_reply_at) < self.begun && self.begun.elapsed() >= IDLE_TIMEOUT;
         if is_abandoned && is_silent {
             *replies = None;
         }
@@ -115,15 +115,15 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 }
 
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
-async fn read(mut reader: Reader, waiting: Arc<InFlight>) {
+async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
     while let Ok(contents) = read_frame(&mut reader, ANSWER_BYTES_MAX + OVERHEAD_BYTES).await {
         let Ok((number, answered, reason)) = wire::decode_reply(contents) else { break };
-        *lock(&waiting.last_reply_at) = Instant::now();
-        let waits = lock(&waiting.replies).as_mut().and_then(|replies| replies.remove(&number));
-        if let Some(waits) = waits {
+        *lock(&in_flight.last_reply_at) = Instant::now();
+        let sender = lock(&in_flight.replies).as_mut().and_then(|replies| replies.remove(&number));
+        if let Some(sender) = sender {
             // The caller may have given up.
-            let _ = waits.send((answered, reason));
+            let _ = sender.send((answered, reason));
         }
     }
-    *lock(&waiting.replies) = None;
+    *lock(&in_flight.replies) = None;
 }

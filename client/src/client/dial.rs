@@ -84,12 +84,12 @@ mod tests {
     #[tokio::test]
     async fn dead_address_does_not_hide_live_address() {
         // The OS accepts connections on both listeners, but only the second completes the handshake.
-        let [dead, living] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let addresses = [&dead, &living].map(|listener| listener.local_addr().unwrap());
-        living.set_nonblocking(true).unwrap();
-        let living = tokio::net::TcpListener::from_std(living).unwrap();
+        let [dead, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = [&dead, &live].map(|listener| listener.local_addr().unwrap());
+        live.set_nonblocking(true).unwrap();
+        let live = tokio::net::TcpListener::from_std(live).unwrap();
         let handshake = tokio::spawn(async move {
-            let (mut stream, _) = living.accept().await.unwrap();
+            let (mut stream, _) = live.accept().await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
             stream.write_u8(WELCOME).await.unwrap();
             stream
@@ -104,7 +104,8 @@ mod tests {
             credentials: &credentials,
         };
         let socket = target.connect_first(&addresses, deadline);
-        let socket = timeout(Duration::from_secs(10), socket).await.expect("soon").unwrap();
+        let socket =
+            timeout(Duration::from_secs(10), socket).await.expect("the live address is tried early").unwrap();
         assert!(matches!(socket, Socket::Plain(stream) if stream.peer_addr().unwrap() == addresses[1]));
         handshake.await.unwrap();
     }

@@ -74,7 +74,7 @@ struct Shared {
 const ANSWER_GONE: &str = "the command was applied, but its response is too large or cannot be encoded; make the response smaller, or \
                            see the members' warning `a response cannot be encoded` for the type, the attribute and the remedy";
 const RESPONSE_UNDECODABLE: &str = "the command was applied, but its response does not decode; build the client and the members with the same types";
-const SESSION_GONE: &str = "the session ended while the command was under way";
+const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {
     /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or TLS see [`Remote::members_of_group`].
@@ -148,7 +148,7 @@ impl<S: Queryable> Client<S> {
     /// Runs a query at the given read level.
     ///
     /// # Errors
-    /// As [`query`](Self::query).
+    /// The errors of [`query`](Self::query).
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
         let answer = self.shared.query(level, encode(query)?).await?;
         let reason = "its answer does not decode; client and members differ in their types";
@@ -312,7 +312,9 @@ impl Shared {
         }
         let writes = matches!(request, Request::Session { .. });
         let Some(member) = self.members.at(attempts.at) else {
-            return Err(Error::Refused { reason: "the client knows no member; give it some".to_owned() });
+            return Err(Error::Refused {
+                reason: "the client knows no member; configure at least 1 address".to_owned(),
+            });
         };
         let asked = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
         let reply = asked.unwrap_or(Err(Error::OutcomeUnknown { reason: NO_ANSWER }));

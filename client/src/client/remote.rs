@@ -26,7 +26,7 @@ pub struct Remote {
     inner: Arc<RemoteInner>,
     /// The leader that the member reported last.
     leader: Mutex<Option<NodeId>>,
-    /// Why there is no leader, as the member reported last.
+    /// The member's last explanation of a missing leader.
     no_leader: Mutex<Option<String>>,
     /// Set if no member of the list has a valid address, so that requests are refused at once instead of retried.
     address_error: Option<AddressError>,
@@ -42,12 +42,12 @@ struct RemoteInner {
     connect_timeout: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
-    /// When the member was last found unresponsive. Cleared when the member responds.
+    /// The time at which the member was last found unresponsive. Cleared when the member responds.
     unresponsive_since: Mutex<Option<Instant>>,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member is unresponsive if connecting failed after at least this long. A member that refuses at once delays no request.
+/// A member is unresponsive if connecting failed after at least this duration. A member that refuses at once delays no request.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(100);
 /// Backoff before an unresponsive member is dialled again.
 const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(1);
@@ -318,7 +318,9 @@ mod tests {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(Duration::from_secs(20), answers).await.expect("a member that is back is found");
+        timeout(Duration::from_secs(20), answers)
+            .await
+            .expect("the endpoint reconnects to the recovered member");
         handshake.abort();
     }
 

@@ -149,7 +149,7 @@ fn slow() -> (Client<Sum>, ClientConfig) {
 /// Returns the error of `ask`, and asserts that `ask` ends by its deadline.
 async fn error_by_deadline<T>(config: &ClientConfig, ask: impl Future<Output = Result<T, Error>>) -> Error {
     let asked = timeout(config.deadline + Duration::from_millis(10), ask).await;
-    asked.expect("it ends at its deadline").err().expect("no member can have answered")
+    asked.expect("the request ends by its deadline").err().expect("no member can have answered")
 }
 
 /// Waiting for the session and closing it share one deadline.

@@ -96,7 +96,7 @@ mod tests {
         let used = kept.clone().with(|files| files.0.push(other.clone())).unwrap();
         assert_eq!((kept.loaded(|count| *count), used.loaded(|count| *count)), (1, 2));
         other.store(false, Ordering::Relaxed);
-        assert!(kept.reload(|_| ()).is_err(), "one that is in use needs it");
+        assert!(kept.reload(|_| ()).is_err(), "a live configuration needs the deleted file");
         drop(used);
         kept.reload(|_| ()).unwrap();
     }

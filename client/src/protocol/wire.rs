@@ -98,7 +98,7 @@ impl From<Request> for Call {
 }
 
 /// The leader that the member knows, and the result of a call.
-pub(crate) type Answered = (Option<NodeId>, Result<Reply, Error>);
+pub(crate) type CallResult = (Option<NodeId>, Result<Reply, Error>);
 
 /// Maximum length in bytes of the explanation of a missing leader. The limit keeps a `NoLeader` reply small.
 const REASON_BYTES_MAX: usize = 192;
@@ -171,7 +171,7 @@ pub(crate) fn decode_call(mut from: Bytes) -> Result<(u64, Call), WireError> {
 }
 
 /// Encodes a reply as a frame. `reason` is appended to a `NoLeader` error.
-pub(crate) fn encode_reply(number: u64, (leader, reply): &Answered, reason: &str) -> Bytes {
+pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &str) -> Bytes {
     frame(number, 3, |out| {
         out.put_u8(u8::from(leader.is_some()));
         if let Some(leader) = leader {
@@ -208,7 +208,7 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &Answered, reason: &str
 }
 
 /// Decodes a reply from a frame's contents. Returns the request number, the reply, and the explanation of a missing leader, if any.
-pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, Answered, Option<String>), WireError> {
+pub(crate) fn decode_reply(mut from: Bytes) -> Result<(u64, CallResult, Option<String>), WireError> {
     let number = from.try_get_u64_le()?;
     if from.try_get_u8()? != 3 {
         return Err(WireError("an unknown kind of reply"));

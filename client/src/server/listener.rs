@@ -68,7 +68,7 @@ impl ClientListenerConfig {
     /// Opens a client listener like [`open`](Self::open), with an access policy.
     ///
     /// # Errors
-    /// As for [`open`](Self::open).
+    /// The errors of [`open`](Self::open).
     pub async fn open_with_access<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -82,7 +82,7 @@ impl ClientListenerConfig {
     /// Opens a client listener for a host. The listener serves the groups that are [added](ClientListener::add_group) to it.
     ///
     /// # Errors
-    /// As for [`open`](Self::open).
+    /// The errors of [`open`](Self::open).
     pub async fn open_on_host<D: 'static, E: 'static>(
         self,
         address: impl ToSocketAddrs,

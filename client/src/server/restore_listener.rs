@@ -111,7 +111,10 @@ impl RestoreListener {
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name.
     pub async fn open(address: impl ToSocketAddrs, cluster: &str, access: ClientAccess) -> io::Result<Self> {
         let cluster = ClusterName::new(cluster).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("{cluster:?} is no name of a cluster"))
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("invalid cluster name {cluster:?}: use 1 to {} bytes", ClusterName::BYTES_MAX),
+            )
         })?;
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;

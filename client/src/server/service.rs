@@ -26,7 +26,7 @@ use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
-use crate::protocol::wire::{self, Answered, Call, HEADER_BYTES, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES, OVERHEAD_BYTES};
 use crate::query::{READ_PANICKED, run_query};
 use crate::server::admin::{execute_admin_call, send_backup};
 use crate::server::budget::{
@@ -145,15 +145,15 @@ async fn read_requests<S: Queryable, D: 'static>(
         in_flight.spawn(async move {
             let is_read_only = required_permission(&call) == Permission::Read;
             let serving = async {
-                let (answered, reserved) = answered(&server, number, call, permission, &replies).await;
+                let (result, reserved) = handle_call(&server, number, call, permission, &replies).await;
                 // Released now, because a client that does not read must not delay the requests of others.
                 drop(share);
-                let no_leader = matches!(answered.1, Err(Error::NoLeader { removed: None, .. }));
+                let no_leader = matches!(result.1, Err(Error::NoLeader { removed: None, .. }));
                 let reason = if no_leader { server.node.status().why_no_leader() } else { None };
                 outgoing(
                     number,
                     is_read_only,
-                    answered,
+                    result,
                     reserved,
                     &reason.unwrap_or_default(),
                     &server.limits.answers,
@@ -190,13 +190,13 @@ const fn required_permission(call: &Call) -> Permission {
 }
 
 /// Authorizes and executes a call. Returns the reply, and its share of the response budget if already reserved.
-async fn answered<S: Queryable, D>(
+async fn handle_call<S: Queryable, D>(
     server: &GroupService<S, D>,
     number: u64,
     call: Call,
     permission: Permission,
     replies: &mpsc::Sender<Outgoing>,
-) -> (Answered, Option<ResponseShare>) {
+) -> (CallResult, Option<ResponseShare>) {
     let (required_permission, mut reserved) = (required_permission(&call), None);
     let reply = match call {
         _ if required_permission > permission => Err(Error::Refused {
@@ -269,7 +269,7 @@ const NOT_READ: &str = "there was no room for its answer, because clients have n
 pub(crate) fn outgoing(
     number: u64,
     is_read_only: bool,
-    (leader, reply): Answered,
+    (leader, reply): CallResult,
     reserved: Option<ResponseShare>,
     reason: &str,
     answers: &ResponseBudget,

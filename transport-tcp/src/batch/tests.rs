@@ -10,7 +10,7 @@ struct RecordingSocket(Vec<Vec<(usize, Vec<u8>)>>);
 
 impl AsyncWrite for RecordingSocket {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
-        panic!("one piece at a time")
+        panic!("only vectored writes are expected")
     }
 
     fn poll_write_vectored(
@@ -54,7 +54,7 @@ async fn queued_frames_use_one_write_without_copying_large_parts() {
         assert_eq!(socket.0.len(), 1, "21 frames, one write");
         let pieces = &socket.0[0];
         assert_eq!(pieces.iter().flat_map(|(_, piece)| piece.clone()).collect::<Vec<_>>(), plain);
-        assert_eq!(pieces.len(), 2, "what is small lies side by side");
-        assert_eq!(pieces[1].0, block.as_ptr() as usize, "the very bytes that were encoded");
+        assert_eq!(pieces.len(), 2, "small frames share a buffer");
+        assert_eq!(pieces[1].0, block.as_ptr() as usize, "the large body is not copied");
     }
 }

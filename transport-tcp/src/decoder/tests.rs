@@ -148,7 +148,7 @@ fn payload_does_not_retain_shared_buffer() {
         assert_eq!(frame, sent);
         assert_eq!(frame.head.as_ptr() as usize != read_at + HEADER_BYTES, is_copied, "{body_bytes} bytes");
         assert_eq!(drain(&mut decoder), (vec![next], None));
-        assert!(decoder.capacity() <= READ_BYTES, "what was handed out is not held here as well");
+        assert!(decoder.capacity() <= READ_BYTES, "the decoder releases the payload's buffer");
     }
 }
 

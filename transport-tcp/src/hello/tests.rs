@@ -68,7 +68,7 @@ fn missing_required_feature_is_refused_on_both_sides() {
     assert_eq!(newer.agree(&mine), Err(refusal.clone()));
     assert_eq!(mine.agree(&newer), Err(refusal));
     let newer = Hello { demands: 0, ..newer };
-    assert!(!newer.agree(&mine).unwrap().proofs, "what is offered and not demanded is no matter");
+    assert!(!newer.agree(&mine).unwrap().proofs, "a feature that is only offered is not used");
     assert!(with_secret.agree(&mine.with_proof([2; NONCE_BYTES])).unwrap().proofs);
 }
 

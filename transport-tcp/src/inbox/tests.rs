@@ -11,7 +11,10 @@ fn superseded_connection_delivers_nothing() {
     let old = inbox.inbox_sender(peer, Purpose::Consensus, 1_000);
     assert!(old.deliver(&mut vec![Frame::default()]));
     let bulk = inbox.inbox_sender(peer, Purpose::Bulk, 1_000);
-    assert!(old.deliver(&mut vec![Frame::default()]), "another purpose is another matter");
+    assert!(
+        old.deliver(&mut vec![Frame::default()]),
+        "a bulk connection does not revoke the consensus connection"
+    );
     let new = inbox.inbox_sender(peer, Purpose::Consensus, 1_000);
     assert!(!old.deliver(&mut vec![Frame::default()]));
     assert!(new.deliver(&mut vec![Frame::default()]));
@@ -30,8 +33,11 @@ fn reconnect_does_not_reset_budget() {
     let bulk = inbox.inbox_sender(peer, Purpose::Bulk, 1);
     let (mut old_capacity, mut new_capacity) = (pin!(old.capacity()), pin!(new.capacity()));
     assert!(old_capacity.as_mut().poll(&mut cx).is_pending());
-    assert!(new_capacity.as_mut().poll(&mut cx).is_pending(), "what the old one delivered still waits");
-    assert!(pin!(bulk.capacity()).poll(&mut cx).is_ready(), "another purpose has its own");
+    assert!(
+        new_capacity.as_mut().poll(&mut cx).is_pending(),
+        "the old connection's frames still use the budget"
+    );
+    assert!(pin!(bulk.capacity()).poll(&mut cx).is_ready(), "each purpose has its own budget");
     let mut items = VecDeque::new();
     inbox.take(&mut items, &cx);
     items.into_iter().for_each(|item| drop(item.release()));

@@ -49,9 +49,9 @@ fn queued_bytes_return_to_zero_after_take() {
 fn closed_outbox_drops_and_refuses_frames() {
     let outbox = Outbox::new(&TcpConfig::default());
     outbox.try_push(Lane::Data, frame(1)).unwrap();
-    assert!(outbox.close(), "that is news");
-    assert!(!outbox.close(), "that is not");
-    assert_eq!(outbox.try_push(Lane::Data, frame(2)), Err(SendError::Unreachable), "it would never leave");
+    assert!(outbox.close(), "the first close changes the state");
+    assert!(!outbox.close(), "the second close does not change the state");
+    assert_eq!(outbox.try_push(Lane::Data, frame(2)), Err(SendError::Unreachable), "the peer is unreachable");
     outbox.open(1_000);
     outbox.try_push(Lane::Data, frame(3)).unwrap();
     assert_eq!(take(&outbox, usize::MAX), [(Lane::Data, 3)]);

@@ -12,10 +12,10 @@ fn new_incarnation_replaces_old_permanently() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     assert!(processes.admit(OLD, DISK).is_some());
     let new = processes.admit(NEW, DISK).unwrap();
-    assert!(processes.admit(OLD, DISK).is_none(), "the new one is connected");
+    assert!(processes.admit(OLD, DISK).is_none(), "the new incarnation is connected");
     new.record_frame();
     drop(new);
-    assert!(processes.admit(OLD, DISK).is_none(), "the new one was alive");
+    assert!(processes.admit(OLD, DISK).is_none(), "the new incarnation has sent a frame");
     assert!(processes.admit(NEW, DISK).is_some());
 }
 
@@ -26,7 +26,7 @@ fn late_hello_of_dead_incarnation_is_only_temporary() {
         let dead = processes.admit(OLD, DISK);
         assert!(
             dead.is_some() && processes.admit(NEW, DISK).is_none(),
-            "it is not known yet that it has ended"
+            "the dead incarnation's connection is still open"
         );
         drop(dead);
         assert!(processes.have_replaced(NEW) && processes.admit(NEW, DISK).is_some());
@@ -54,24 +54,24 @@ fn other_store_does_not_replace_connected_process() {
     drop(member);
     let other = processes.admit(NEW, OTHER_DISK).expect("its disk may have been replaced");
     other.record_frame();
-    assert!(processes.admit(OLD, DISK).is_none(), "one at a time");
+    assert!(processes.admit(OLD, DISK).is_none(), "the other process is still connected");
     drop(other);
-    assert!(processes.admit(OLD, DISK).is_some(), "the other one is gone");
+    assert!(processes.admit(OLD, DISK).is_some(), "the other process has disconnected");
 }
 
 #[test]
 fn recorded_store_replaces_other_store() {
     let mut processes = PeerProcesses::new(OLD, DISK);
-    let other = processes.admit(NEW, OTHER_DISK).expect("the member is away");
+    let other = processes.admit(NEW, OTHER_DISK).expect("the member is not connected");
     other.record_frame();
     assert!(processes.admit(OLD, DISK).is_none(), "no disk is recorded for this id yet");
     processes.set_store(Some(DISK));
     let member = processes.admit(OLD, DISK).expect("its disk is recorded");
-    assert!(processes.admit(NEW, OTHER_DISK).is_none(), "the member is there");
+    assert!(processes.admit(NEW, OTHER_DISK).is_none(), "the member is connected");
     // The member was added again with another disk, and the process on the old disk still runs.
     processes.set_store(Some(OTHER_DISK));
     let successor = processes.admit(NEW, OTHER_DISK).expect("its disk is recorded now");
-    assert!(processes.admit(OLD, DISK).is_none(), "the old one does not drive it out");
+    assert!(processes.admit(OLD, DISK).is_none(), "the old store does not replace the recorded store");
     drop((other, member, successor));
 }
 

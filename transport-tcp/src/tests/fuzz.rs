@@ -155,5 +155,5 @@ fn fuzz_mutated_corpus_never_panics() {
         runs += 1;
     }
     println!("{runs} runs, {frames} frames read, {} s", begin.elapsed().as_secs());
-    assert!(frames > runs / 4, "mutations that are all refused at once test little");
+    assert!(frames > runs / 4, "too few mutated inputs get past the first checks");
 }

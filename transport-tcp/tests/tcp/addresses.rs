@@ -39,7 +39,7 @@ async fn wildcard_listener_is_reached_at_specific_address() {
     let mut a = Member::start(a, &identity(1), &peers, config());
     let mut b = Member::start(b, &identity(2), &peers, config());
     a.exchange_frames(&mut b).await;
-    assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string(), "the status has what is dialled");
+    assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string(), "the status shows the dialled address");
 }
 
 const NAME: &str = "node-2.orchard:7000";

@@ -53,7 +53,11 @@ async fn frames_above_own_limit_are_received_and_forwarded() {
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let mut a = Member::start(a, &identity(1), &peers, config().frame_bytes_max(100));
     let mut b = Member::start(b, &identity(2), &peers, config().frame_bytes_max(60));
-    assert_eq!((a.tcp.frame_bytes_max(), b.tcp.frame_bytes_max()), (100, 60), "what they may make");
+    assert_eq!(
+        (a.tcp.frame_bytes_max(), b.tcp.frame_bytes_max()),
+        (100, 60),
+        "each member keeps its own limit"
+    );
     let large = |len: usize| Frame { head: bytes(30, 0), body: vec![7; len - 30].into() };
     for len in [100, 1 << 20] {
         a.send(2, Lane::Data, &large(len));

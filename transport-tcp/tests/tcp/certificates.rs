@@ -63,7 +63,7 @@ fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls)
 async fn assert_reports(member: &mut Member, text: &str, kind: Option<PeerRefusalKind>) {
     let mut reports = Vec::new();
     while !reports.iter().any(|reason: &String| reason.contains(text)) {
-        assert!(reports.len() < 4, "nobody said {text:?}: {reports:?}");
+        assert!(reports.len() < 4, "no refusal contains {text:?}: {reports:?}");
         reports.push(member.refusal().await.1);
     }
     if let Some(kind) = kind {
@@ -77,7 +77,7 @@ async fn nothing_arrives(members: [Member; 2]) {
         let _taken_or_not = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
         for arrival in member.events_within(QUIET_PERIOD).await {
             let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
-            assert!(expected, "{arrival:?} came");
+            assert!(expected, "unexpected event {arrival:?}");
         }
     }
 }

@@ -91,7 +91,7 @@ async fn bulk_lane_does_not_delay_data_lane() {
     while b.frame().await.1 == chunk {
         chunks += 1;
     }
-    assert!(chunks < 60, "the entry came before the snapshot was through");
+    assert!(chunks < 60, "the entry must arrive before the last snapshot chunk");
     while chunks < 60 {
         assert_eq!(b.frame().await.1, chunk);
         chunks += 1;

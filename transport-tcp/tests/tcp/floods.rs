@@ -90,7 +90,7 @@ async fn repeated_garbage_is_logged_once_and_does_no_harm() {
     assert_eq!(lines_with(&["127.0.0.77", "refused a connection"]), 1);
     b.send(1, Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
-    assert_eq!(b.events_within(Duration::from_millis(10)).await, [], "its connections are those it had");
+    assert_eq!(b.events_within(Duration::from_millis(10)).await, [], "the peer's connections stay open");
 }
 
 /// Connections beyond `handshakes_max` are closed oldest first.
@@ -110,7 +110,7 @@ async fn too_many_connections_are_logged_once() {
     }
     let reports = lines_with(&["listener error", "too many connections"]) - before;
     // Another test in this process also exceeds the limit, and shares the log.
-    assert!((1..=2).contains(&reports), "told {reports} times of 197");
+    assert!((1..=2).contains(&reports), "{reports} log lines for 197 closed connections");
     assert_eq!(a.events_within(Duration::from_millis(10)).await, []);
 }
 

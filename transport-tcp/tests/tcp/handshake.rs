@@ -146,7 +146,7 @@ async fn duplicate_id_does_not_lock_out_restarted_member() {
     duplicate.wait_closed().await;
     returned.write(&RawFrame::message(1, b"back again").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"back again"));
-    assert!(!accepts(address, &mistaken).await, "the member is there");
+    assert!(!accepts(address, &mistaken).await, "the member is connected");
 }
 
 /// Returns whether the node at `address` accepts this incarnation of node 2, and then disconnects.
@@ -158,14 +158,14 @@ async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
 #[tokio::test]
 async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     let (mut a, address, _held) = Member::alone().await;
-    let (dead, living) = (identity(2), identity(2));
-    let mut before = RawPeer::connect_as(address, &living, 1).await;
-    assert!(accepts(address, &dead).await, "never seen, it counts as newer");
+    let (dead, live) = (identity(2), identity(2));
+    let mut before = RawPeer::connect_as(address, &live, 1).await;
+    assert!(accepts(address, &dead).await, "an unknown incarnation counts as newer");
     before.wait_closed().await;
     // The live process is refused only until the node sees the dead connection close.
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !accepts(address, &living).await {
-        assert!(Instant::now() < deadline, "the living process stays locked out");
+    while !accepts(address, &live).await {
+        assert!(Instant::now() < deadline, "the live process stays locked out");
     }
     // An incarnation that has sent frames is not replaced by an earlier incarnation, even while disconnected.
     let newer = identity(2);
@@ -176,7 +176,7 @@ async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     while a.tcp.peers()[0].calls {
         tokio::task::yield_now().await;
     }
-    assert!(!accepts(address, &living).await);
+    assert!(!accepts(address, &live).await);
     assert!(a.refusal().await.1.contains("two processes call themselves node 2"));
     assert!(accepts(address, &newer).await);
 }

@@ -21,10 +21,11 @@ async fn assert_closed_on(bytes: &[u8], reason: &str) {
     caller.write(bytes).await;
     let mut rest = Vec::new();
     let end = caller.stream.read_to_end(&mut rest);
-    let _end_or_reset = timeout(Duration::from_secs(20), end).await.expect("the end");
+    let _end_or_reset =
+        timeout(Duration::from_secs(20), end).await.expect("the connection is closed in time");
     assert!(rest.is_empty(), "no answer for a peer that does not know the protocol");
     assert_still_connected(&mut a, &mut b).await;
-    assert_eq!(lines_with(&[&address.to_string(), reason]), 1, "the log does not say once: {reason}");
+    assert_eq!(lines_with(&[&address.to_string(), reason]), 1, "expected exactly 1 log line with: {reason}");
 }
 
 async fn assert_still_connected(a: &mut Member, b: &mut Member) {
@@ -103,7 +104,7 @@ async fn assert_peer_closed_on(bytes: &[u8], reason: &str) {
     peer.write(&[&RawFrame::message(1, b"before").bytes(), bytes, &after[..]].concat()).await;
     peer.wait_closed().await;
     assert_eq!(a.frame().await, (NodeId(3), frame(b"before")));
-    assert!(lines_with(&["closed a connection", reason]) > lines_before, "the log does not say: {reason}");
+    assert!(lines_with(&["closed a connection", reason]) > lines_before, "no log line contains: {reason}");
     assert_still_connected(&mut a, &mut b).await;
     // The caller may connect again, with valid frames.
     let mut peer = RawPeer::connect_as(address, &rogue, 1).await;

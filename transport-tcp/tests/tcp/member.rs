@@ -128,7 +128,7 @@ impl Member {
 
     pub(crate) async fn next(&mut self) -> TransportEvent {
         let next = poll_fn(|cx| self.tcp.poll_arrival(cx));
-        timeout(TIMEOUT, next).await.expect("something arrives")
+        timeout(TIMEOUT, next).await.expect("an event arrives in time")
     }
 
     /// Waits for the event `awaited`, and discards earlier events.

@@ -80,7 +80,7 @@ async fn invalid_address_is_refused_at_once() {
     // A member validates an address from the operator before it reaches the others.
     let tcp = Tcp::bind(1, &peers[..1]).await.unwrap();
     assert_eq!(tcp.check_address(" tcp://node-2:7000/").unwrap(), "node-2:7000");
-    assert_eq!(tcp.check_address("").unwrap(), "", "each member was given it by itself");
+    assert_eq!(tcp.check_address("").unwrap(), "", "an empty address is valid");
     for none in ["node-2", "node-2:0", "node-2:65536"] {
         assert!(tcp.check_address(none).unwrap_err().to_string().contains("write"), "{none}");
     }

@@ -90,7 +90,10 @@ async fn mutated_traffic_does_not_affect_other_peers() {
         let _ = peer.shutdown().await;
         let mut sent = Vec::new();
         let ended = timeout(Duration::from_secs(20), peer.read_to_end(&mut sent)).await;
-        assert!(ended.is_ok(), "play {play}: it holds on to a peer that has nothing more to say");
+        assert!(
+            ended.is_ok(),
+            "play {play}: the node did not close the connection after the peer's shutdown"
+        );
         assert!(sent.is_empty() || sent[3] == HELLO, "play {play}");
         // Another peer is still served on its existing connection.
         sequence += 1;

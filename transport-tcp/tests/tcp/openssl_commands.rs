@@ -13,7 +13,7 @@ fn documented_commands() -> String {
     let mut lines = source.lines().skip_while(|line| *line != "/// ```sh").skip(1);
     let block = lines.by_ref().take_while(|line| *line != "/// ```");
     let block: Vec<&str> = block.map(|line| line.trim_start_matches("///").trim_start()).collect();
-    assert!(block.len() >= 6, "the documentation has no recipe any more: {block:?}");
+    assert!(block.len() >= 6, "the documentation has no openssl commands: {block:?}");
     block.join("\n")
 }
 

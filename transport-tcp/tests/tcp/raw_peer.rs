@@ -115,7 +115,9 @@ impl RawPeer {
     /// Returns the next frame, or `None` if the other side has closed the connection.
     pub(crate) async fn read_frame(&mut self) -> Option<RawFrame> {
         let mut header = [0; 32];
-        let read = timeout(TIMEOUT, self.stream.read_exact(&mut header)).await.expect("an answer or the end");
+        let read = timeout(TIMEOUT, self.stream.read_exact(&mut header))
+            .await
+            .expect("a frame or the end of the stream arrives in time");
         read.ok()?;
         let number = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
         let mut head = vec![0; number(8) as usize];
@@ -132,7 +134,7 @@ impl RawPeer {
             body,
             sequence: number(20),
         };
-        assert_eq!(wire.bytes()[..32], header, "the header is as the document says");
+        assert_eq!(wire.bytes()[..32], header, "the header matches the specification");
         Some(wire)
     }
 

@@ -147,7 +147,11 @@ async fn lost_bulk_connection_does_not_affect_other_lanes() {
     a.send(2, Lane::Bulk, &frame(b"chunk"));
     let (stream, _) = b.accept().await.unwrap();
     drop(stream);
-    assert_eq!(a.events_within(Duration::from_millis(50)).await, [], "the peer is there all the time");
+    assert_eq!(
+        a.events_within(Duration::from_millis(50)).await,
+        [],
+        "the loss of a bulk connection is not reported"
+    );
     a.send(2, Lane::Data, &frame(b"entry"));
     while consensus.read_frame().await.unwrap().head != b"entry" {}
 }

@@ -103,10 +103,14 @@ async fn guessed_proof_is_refused_and_nonce_is_fresh() {
         nonces.push(answer.head[answer.head.len() - 32..].to_vec());
         raw_peer.write(&RawFrame { kind: PROOF, sequence: 1, ..RawFrame::hello(&[9; 32]) }.bytes()).await;
         let refusal = raw_peer.read_frame().await.unwrap();
-        assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 9), "nothing is proven to it before");
+        assert_eq!(
+            (refusal.kind, refusal.head[0]),
+            (REFUSAL, 9),
+            "the node sends no proof before the peer's proof is valid"
+        );
         raw_peer.wait_closed().await;
     }
-    assert_ne!(nonces[0], nonces[1], "what was good for one connection is not for the next");
+    assert_ne!(nonces[0], nonces[1], "each connection has a fresh nonce");
     assert!(a.refusal().await.1.contains("different secrets"));
 }
 

@@ -156,7 +156,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
     std::fs::remove_dir_all(&directory).unwrap();
     let unread = listener.reload().unwrap_err().to_string();
     assert!(unread.contains("correct its path or its rights"), "{unread}");
-    assert_eq!(run_handshake(&access, client.clone()).await, WRITES, "nothing changes then");
+    assert_eq!(run_handshake(&access, client.clone()).await, WRITES, "a failed reload changes nothing");
     let [certificate, key] = old.issue(&["127.0.0.1"]);
     listener.replace(&certificate, &key).unwrap();
     assert_refused(run_handshake(&access, client).await, "another authority has signed its certificate");
