@@ -1,19 +1,19 @@
-//! Generates the messages and services of etcd's interface from `proto`.
+//! Generates the messages and services of etcd's API from the files in `proto`.
 
 use std::error::Error;
 
 const FILES: [&str; 5] = ["etcdserver.proto", "auth.proto", "lock.proto", "election.proto", "health.proto"];
-/// Messages with passwords or tokens. `src/wire.rs` says how they are shown instead.
+/// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug` implementation.
 const SECRET: [&str; 4] =
     ["AuthenticateRequest", "AuthenticateResponse", "AuthUserAddRequest", "AuthUserChangePasswordRequest"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let mut interface = protox::compile(FILES, ["proto"])?;
-    // A generated method encodes each answer as a whole. `src/kv/list.rs` and `src/watch` answer these in pieces;
-    // `src/kv/put.rs` begins before the end of the call.
+    // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A generated method would encode each
+    // response as a whole (Range, Watch), and wait for the end of the request stream (Put).
     for file in &mut interface.file {
-        file.source_code_info = None; // it finds comments by the places of what is removed
+        file.source_code_info = None; // it refers to methods by position, which the removals shift
         file.service.retain(|service| service.name() != "Watch");
         file.service
             .iter_mut()

@@ -1,8 +1,8 @@
-//! A service that `quorate` operates: a counter on nodes of this machine, closed to strangers, with a status page and a way back from a
-//! backup. `docs/operating.md` walks through a day with it.
+//! A service to operate with `quorate`: a counter on nodes of this machine, with authentication, a status page, and restore from a
+//! backup. `docs/operating.md` uses it as its example.
 //!
 //! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be added, and `service CLUSTER ID restore OLD`
-//! begins the cluster with a backup of the cluster `OLD`.
+//! bootstraps the cluster from a backup of the cluster `OLD`.
 
 use std::env::{args, var};
 use std::error::Error;
@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let access = ClientAccess::default()
         .secret(Permission::Write, Secret::from_file("service.secret")?)
         .secret(Permission::Administer, Secret::from_file("operator.secret")?);
-    // A client that knew this one could pose as a member, and write whatever it likes.
+    // Keep this secret from clients: with it they could pose as a member and write anything.
     let members = Secret::from_file("members.secret")?;
     let password = PagePassword::from_file("page.secret")?;
     let log = || FileLog::open(format!("{cluster}/{id}"));
@@ -70,6 +70,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let page = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));
     let _page = page.password(Some(password)).open(pages(id), node.clone()).await?;
     let mut terminate = signal(SignalKind::terminate())?;
-    // Hands over the leadership at the end. If the node fails, so does the process, and a supervisor restarts it.
+    // Transfers leadership on shutdown. If the node fails, the process exits with an error and a supervisor restarts it.
     Ok(node.run_until(terminate.recv()).await?)
 }

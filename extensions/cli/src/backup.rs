@@ -1,4 +1,4 @@
-//! Backups: writes one into a file, checks it, and sends it to the nodes of a new cluster.
+//! The commands `backup` and `restore`: write a backup to a file, verify it, and send it to the nodes of a new cluster.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ use crate::print;
 use crate::target;
 use crate::text::printable;
 
-/// Writes a backup into a new file beside `file`, and renames that once the backup is whole and on disk.
+/// Writes a backup to a temporary file beside `file`, and renames it once the backup is complete and synced.
 pub(crate) async fn write(
     admin: &AdminClient,
     file: &Path,
@@ -31,7 +31,7 @@ pub(crate) async fn write(
 ) -> Result<(), Failure> {
     let place = target::place(file, overwrite)?;
     let unwritten = |error: io::Error| format!("the backup cannot be written to {}: {error}", file.display());
-    // Before there is a file that an interruption could leave there.
+    // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
     let interrupted = interruption().map_err(|error| format!("no signals: {error}"))?;
     let (unfinished, part) = target::beside(&place).map_err(unwritten)?;
     let bar = spinner("the node takes a snapshot");
@@ -45,7 +45,7 @@ pub(crate) async fn write(
     let writing = async {
         let storing = paced::store(from, File::from_std(unfinished));
         let (info, stored) = join(admin.backup_with(to, is_local, begun), storing).await;
-        // First, because the client sees a disk's error only as a broken pipe.
+        // Report a disk error first, because the client sees it only as a broken pipe.
         stored.map_err(unwritten)?;
         info.map_err(|error| match error {
             Error::NoLeader { removed: None, .. } if !is_local => {
@@ -58,20 +58,20 @@ pub(crate) async fn write(
         info = writing => info?,
         () = interrupted => return Err("interrupted; there is no backup".to_owned().into()),
     };
-    // Something may have appeared there meanwhile.
+    // Check again: a file may have appeared at the destination meanwhile.
     let place = target::place(file, overwrite)?;
     part.persist(&place).map_err(|error| unwritten(error.error))?;
     if let Ok(folder) = File::open(target::folder(&place)).await {
-        // Makes the new name durable, where the file system and the folder's permissions allow that. The backup is in place in any case.
+        // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
         let _ = folder.sync_all().await;
     }
     show(&info, (file, options.group), options).map_err(Failure::after_change)
 }
 
-/// Ends when the user or the system wants this program to end. From this call on, they do not end it at once.
+/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
 fn interruption() -> io::Result<impl Future<Output = ()>> {
     let (mut pressed, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let mut closed = signal(SignalKind::hangup())?; // the terminal
+    let mut closed = signal(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
             _ = pressed.recv() => {}
@@ -81,7 +81,7 @@ fn interruption() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Reads a backup to its end, and says what it holds.
+/// Verifies a backup file by reading it completely, and prints its metadata.
 pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), String> {
     show(&read(&mut open(file).await?, file).await?, (file, None), options)
 }
@@ -97,15 +97,15 @@ async fn open(file: &Path) -> Result<Shown<File>, String> {
     Ok(Shown { inner, bar: bar(bytes) })
 }
 
-/// Sends the backup to each of these nodes, which wait for it.
+/// Sends the backup to each of `nodes`, which must be waiting for a restore.
 pub(crate) async fn restore(
     nodes: &[(&str, AdminClient)],
     file: &Path,
     options: &Options,
 ) -> Result<(), Failure> {
-    // Opened once: a newer backup may get the file's name meanwhile, and all nodes need the same.
+    // Open the file once: a newer backup may replace it meanwhile, and all nodes need the same backup.
     let mut from = open(file).await?;
-    // A file that is no whole backup need not travel.
+    // Verify the backup before sending anything.
     let info = read(&mut from, file).await?;
     check_that_all_wait(nodes, file).await?;
     let mut left = nodes;
@@ -136,7 +136,7 @@ async fn send(from: &mut Shown<File>, node: &AdminClient) -> Result<(), Failure>
     node.restore(from).await.map_err(Failure::of_change)
 }
 
-/// Makes sure that no node begins while another one cannot. Gives nodes that were just started the time to open their ports.
+/// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
     let (bar, until) = (spinner("the nodes open their ports"), Instant::now() + START_MAX);
     let answers = nodes.iter().map(async |(_, node)| {
@@ -185,7 +185,7 @@ fn command(file: &Path, endpoints: &str) -> String {
     format!("quorate restore {} --endpoint {endpoints}", file.display())
 }
 
-/// A backup does not record its group, so that is known only when it is taken.
+/// Prints a backup's metadata. A backup does not record its group, so `group` is known only when the backup is taken.
 fn show(info: &BackupInfo, (file, group): (&Path, Option<u32>), options: &Options) -> Result<(), String> {
     let file = file.display().to_string();
     if !options.json {
@@ -208,9 +208,9 @@ fn show(info: &BackupInfo, (file, group): (&Path, Option<u32>), options: &Option
     print(&format!("{}\n", if group.is_some() { options.json_in_group(json) } else { json }))
 }
 
-/// How often a spinner moves, and a node is asked again.
+/// Interval between spinner updates, and between retries to reach a node.
 const TICK: Duration = Duration::from_millis(100);
-/// The time that a node that was just started has to open its port.
+/// Timeout for a newly started node to open its port.
 const START_MAX: Duration = Duration::from_secs(10);
 
 fn spinner(message: &'static str) -> ProgressBar {
@@ -229,7 +229,7 @@ fn of_bytes() -> ProgressStyle {
     style.unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
-/// A stream whose bytes are counted on a progress bar.
+/// A reader or writer that counts its bytes on a progress bar.
 struct Shown<T> {
     inner: T,
     bar: ProgressBar,

@@ -1,4 +1,4 @@
-//! Changes of a cluster: asks first where the next failure would stop it, shows the progress, and says what happened.
+//! Membership changes and leadership transfer, with confirmation of risky removals and a progress bar for catch-up.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::options::{Command, Options};
 use crate::print;
 use crate::text::{number, printable};
 
-/// How often the progress of a node that catches up is looked at.
+/// Interval at which the progress of a catching-up node is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Makes the change, and prints what is true once it is made.
+/// Executes the change that `options.command` requests, and prints the result.
 pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
     let done = match &options.command {
         Command::Add { id, address, learner } => {
@@ -44,7 +44,7 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
             confirm(after_removal(&members, *id, *force, &out_of_reach(admin).await).as_deref(), options)?;
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
             removed.map_err(Failure::of_change)?;
-            // Its host may run other groups.
+            // The node's host may run other groups, so it must not be shut down.
             let rest =
                 if options.group.is_some() { "Remove its replica from its host." } else { "Shut it down." };
             format!("Node {id} is no longer a member. {rest}")
@@ -70,7 +70,7 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
     print(&format!("{done}\n")).map_err(Failure::after_change)
 }
 
-/// The nodes that the leader does not reach.
+/// Returns the nodes that the leader cannot reach.
 async fn out_of_reach(admin: &AdminClient) -> Vec<NodeId> {
     let statuses = admin.statuses().await;
     let leader = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
@@ -79,7 +79,7 @@ async fn out_of_reach(admin: &AdminClient) -> Vec<NodeId> {
     peers.filter(|peer| peer.reach == ConnectionState::Closed).map(|peer| peer.peer).collect()
 }
 
-/// What to ask before a removal, if afterwards the next failure stops the cluster.
+/// Returns a warning to confirm if the removal is forced, or if afterwards 1 more failure would make the cluster unavailable.
 fn after_removal(members: &Membership, id: NodeId, forced: bool, out_of_reach: &[NodeId]) -> Option<String> {
     let left: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
     if !members.is_voter(id) || left.is_empty() {
@@ -97,7 +97,7 @@ fn after_removal(members: &Membership, id: NodeId, forced: bool, out_of_reach: &
     })
 }
 
-/// Asks whether to continue, if there is a reason to.
+/// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
 fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
     let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
     if !io::stdin().is_terminal() {
@@ -111,7 +111,7 @@ fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
     if agrees { Ok(()) } else { Err("nothing was changed".to_owned()) }
 }
 
-/// Shows how far the node has come, on a terminal, until `change` ends.
+/// Awaits `change`, and meanwhile shows the replication progress of node `id` on the terminal.
 async fn catching_up(
     admin: &AdminClient,
     id: NodeId,

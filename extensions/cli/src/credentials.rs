@@ -1,4 +1,4 @@
-//! [`Credentials`]: the options with which the program proves who it is, and finds out whom it talks to.
+//! [`Credentials`]: the options for authenticating to the nodes and for verifying their certificates.
 
 use std::path::PathBuf;
 
@@ -8,25 +8,25 @@ use quorate::{ClientCredentials, ClientTls, Secret};
 
 #[derive(Args, Debug)]
 pub(crate) struct Credentials {
-    /// The file with the secret, if the nodes ask for one
+    /// The file with the secret, if the nodes require a secret
     #[arg(long, value_name = "FILE", env = "QUORATE_SECRET_FILE", global = true)]
     secret_file: Option<PathBuf>,
-    /// Connect with TLS. The file has the certificate of the authority that signed those of the nodes
+    /// Connect with TLS. The file has the certificate of the authority that signed the nodes' certificates
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CA", global = true)]
     tls_ca: Option<PathBuf>,
-    /// The certificate to show to the nodes, if they ask for one
+    /// The client certificate, if the nodes require a certificate
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CERT", global = true)]
     tls_cert: Option<PathBuf>,
-    /// Its private key
+    /// The private key of the client certificate
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
-    /// The name to expect in the nodes' certificates, if they do not hold the hosts given as endpoints
+    /// The name to expect in the nodes' certificates, if they do not name the endpoints' hosts
     #[arg(long, value_name = "NAME", env = "QUORATE_TLS_SERVER_NAME", global = true)]
     tls_server_name: Option<String>,
 }
 
 impl Credentials {
-    /// Reads the files.
+    /// Loads the secret and the certificates from their files.
     pub(crate) fn read(&self) -> Result<ClientCredentials, String> {
         let mut credentials = ClientCredentials::default();
         if let Some(file) = &self.secret_file {

@@ -1,30 +1,30 @@
-//! [`Failure`]: why a command has failed, and whether it may have changed something.
+//! [`Failure`]: the error of a command, and whether the command may have changed something.
 
 use quorate::Error;
 use serde_json::json;
 
 use crate::text::printable;
 
-/// Why a command has failed.
+/// The error of a command.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) text: String,
-    /// Whether the change may have been made, wholly or in part. If not, all is as before.
+    /// Whether the change may have been applied, wholly or in part. If false, nothing has changed.
     pub(crate) may_have_happened: bool,
 }
 
 impl Failure {
-    /// A failure after a change, or a part of it, was made.
+    /// Creates a failure that occurred after all or part of a change was applied.
     pub(crate) const fn after_change(text: String) -> Self {
         Self { text, may_have_happened: true }
     }
 
-    /// The failure of a request for a change.
+    /// Converts the error of a change request.
     pub(crate) fn of_change(error: Error) -> Self {
         Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
     }
 
-    /// Prints it to standard error: as one line of JSON, or line by line.
+    /// Prints the failure to standard error, as 1 line of JSON or as text.
     pub(crate) fn complain(&self, is_json: bool) {
         if is_json {
             eprintln!("{}", json!({ "error": self.text, "may_have_happened": self.may_have_happened }));
@@ -34,7 +34,7 @@ impl Failure {
     }
 }
 
-/// A failure before anything was changed.
+/// Converts the message of a failure that occurred before any change.
 impl From<String> for Failure {
     fn from(text: String) -> Self {
         Self { text, may_have_happened: false }

@@ -1,4 +1,4 @@
-//! The groups of some hosts, from what each says.
+//! The command `groups`: lists the groups that some hosts report.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::print;
 use crate::status::said;
 use crate::text::{number, printable, table};
 
-/// An endpoint, and its groups.
+/// An endpoint, and the groups that it reported.
 type Listed<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
 
-/// Shows the groups. An error if no host answers.
+/// Prints the groups. Fails if no host responded.
 pub(crate) fn show(hosts: &[Listed<'_>], options: &Options) -> Result<(), String> {
     let silent =
         hosts.iter().filter_map(|(endpoint, list)| Some(said(endpoint, &list.as_ref().err()?.to_string())));
@@ -35,12 +35,12 @@ pub(crate) fn show(hosts: &[Listed<'_>], options: &Options) -> Result<(), String
     print(&text)
 }
 
-/// What the host's replica is or does.
+/// Returns the replica's role, or "stopped" or "not served".
 fn role(status: &GroupStatus) -> &'static str {
     if status.has_stopped { "stopped" } else { status.role.map_or("not served", |role| role.as_str()) }
 }
 
-/// A row for each group, as the replica that knows most sees it, with a column for each host that has answered.
+/// Returns a table with a row per group and a column per responding host. Leader, term and index come from the most up-to-date replica.
 fn list(hosts: &[Listed<'_>]) -> String {
     let answered: Vec<_> =
         hosts.iter().filter_map(|(endpoint, list)| Some((*endpoint, list.as_ref().ok()?))).collect();

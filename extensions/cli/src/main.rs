@@ -1,4 +1,4 @@
-//! `quorate`: shows and changes any cluster that runs on quorate, from a terminal.
+//! `quorate`: the command-line tool for inspecting and changing any cluster that runs on quorate.
 
 mod backup;
 mod change;
@@ -22,11 +22,11 @@ use serde_json::json;
 use failure::Failure;
 use options::{Command, Options};
 
-/// How often `watch` shows the status.
+/// Refresh interval of `watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// Clears the terminal, and begins at its top.
+/// The escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
-/// The exit code of clap for a wrong command line.
+/// clap's exit code for an invalid command line.
 const MISUSED: u8 = 2;
 
 #[tokio::main(flavor = "current_thread")]
@@ -55,7 +55,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Prints to standard output. A reader that has gone, such as `head`, ends the program without a complaint.
+/// Prints to standard output. On a broken pipe, as with `head`, exits with code 0 and no message.
 fn print(text: &str) -> Result<(), String> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

@@ -13,8 +13,8 @@ use crate::credentials::Credentials;
 #[derive(Parser, Debug)]
 #[command(name = "quorate", version, max_term_width = 100)]
 pub(crate) struct Options {
-    /// The clients' ports of some nodes, separated by commas. One that answers is enough to change the cluster; give all of them to see
-    /// the status of each
+    /// The client ports of some nodes, separated by commas. Changes need only 1 reachable node; list all nodes to see the status of
+    /// each
     #[arg(
         short,
         long = "endpoint",
@@ -25,7 +25,7 @@ pub(crate) struct Options {
         global = true
     )]
     pub(crate) endpoints: Vec<String>,
-    /// The cluster's name, which is then compared with that of the nodes
+    /// The cluster's name, which the nodes' cluster name must then match
     #[arg(
         long,
         value_name = "NAME",
@@ -35,7 +35,7 @@ pub(crate) struct Options {
         global = true
     )]
     pub(crate) cluster: String,
-    /// The group that is meant, where hosts run several; 0 if not given
+    /// The group to address, if the hosts run several groups; 0 by default
     #[arg(short, long, value_name = "NUMBER", env = "QUORATE_GROUP", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)), global = true)]
     pub(crate) group: Option<u32>,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct Options {
     /// Print JSON, also for errors
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Do not ask before a change after which the next failure would stop the cluster
+    /// Do not ask for confirmation of a change after which the next failure would stop the cluster
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
     #[command(subcommand)]
@@ -51,17 +51,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// How a command for the same group begins.
+    /// Returns the start of a command line that addresses the same group.
     pub(crate) fn program(&self) -> String {
         self.group.map_or_else(|| "quorate".to_owned(), |group| format!("quorate --group {group}"))
     }
 
-    /// A result as text, with the group if one was named.
+    /// Prefixes `text` with the group, if `--group` was given.
     pub(crate) fn text_in_group(&self, text: &str) -> String {
         self.group.map_or_else(|| text.to_owned(), |group| format!("Group {group}: {text}"))
     }
 
-    /// The same for a JSON object.
+    /// Adds the field `group` to a JSON object, if `--group` was given.
     pub(crate) fn json_in_group(&self, mut object: Value) -> Value {
         if let (Some(fields), Some(group)) = (object.as_object_mut(), self.group) {
             fields.insert("group".to_owned(), group.into());
@@ -70,81 +70,81 @@ impl Options {
     }
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
-    /// Show who leads, who is behind, what is wrong, and what mends it
+    /// Show the leader, each member's lag, and any problems with their remedies
     Status,
     /// Show the status again every second, until Ctrl-C
     Watch,
     /// List the groups of the hosts, with the leader of each
     Groups,
-    /// List the members, as the leader knows them
+    /// List the members, according to the leader
     Members,
-    /// Add a node that runs and waits to be added, with a vote once it has caught up
+    /// Add a running node that waits to join, and make it a voter once it has caught up
     Add {
-        /// Its ID
+        /// The node's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// The address at which the members reach it
+        /// The node's address for other members
         #[arg(value_name = "HOST:PORT")]
         address: String,
-        /// Give it no vote
+        /// Add the node as a learner, without a vote
         #[arg(long)]
         learner: bool,
     },
-    /// Give a learner a vote, once it has caught up
+    /// Make a learner a voter, once it has caught up
     Promote {
-        /// Its ID
+        /// The learner's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
     },
     /// Remove a member
     Remove {
-        /// Its ID
+        /// The member's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// Even if no majority of the remaining voters answers. Nothing can be decided until enough of them are back
+        /// Remove it even if no majority of the remaining voters responds. Nothing commits until enough of them are back
         #[arg(long)]
         force: bool,
     },
     /// Change the address at which the members reach a node
     Address {
-        /// Its ID
+        /// The node's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// Its new address
+        /// The node's new address
         #[arg(value_name = "HOST:PORT")]
         address: String,
     },
-    /// Hand over the leadership
+    /// Transfer leadership
     Transfer {
-        /// To this node; if not given, to the one that is best placed
+        /// The new leader's ID; by default the best candidate
         #[arg(value_parser = node_id)]
         id: Option<NodeId>,
     },
-    /// Take a snapshot on the first node that answers
+    /// Take a snapshot on the first node that responds
     Snapshot,
-    /// Write a backup of the state into a file, while the cluster works
+    /// Write a backup of the state to a file, while the cluster keeps serving
     Backup {
-        /// The file. It is there once the backup is whole
+        /// The backup file. It appears once the backup is complete
         file: PathBuf,
-        /// Replace the file if there is one
+        /// Replace the file if it exists
         #[arg(long)]
         overwrite: bool,
-        /// Take what the first node that answers has, without asking the others: also works without a leader, and may lack the last writes
+        /// Back up the local state of the first node that responds. Works without a leader, and may lack the last writes
         #[arg(long)]
         local: bool,
-        /// Write nothing: say whether the backup in the file is whole, and what it holds
+        /// Write nothing: verify the backup in the file, and show its metadata
         #[arg(long, conflicts_with_all = ["overwrite", "local"])]
         check: bool,
     },
-    /// Begin a new cluster with a backup. Its nodes must wait for it: start the service as its manual says for a restore
+    /// Bootstrap a new cluster from a backup. Its nodes must be waiting: start the service as its manual describes for a restore
     Restore {
         /// The file with the backup
         file: PathBuf,
     },
-    /// Examine the log of a stopped node, in its folder on this machine
+    /// Examine the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
     Log(storage_file::tool::Command),
     /// Print completions for a shell

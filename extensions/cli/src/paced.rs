@@ -1,14 +1,14 @@
-//! Writes a large file without holding up a log on the same disk.
+//! Writes a large file with periodic syncs, so that it does not stall a log on the same disk.
 
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncReadExt, BufReader, copy_buf};
 
-/// So much is written at once.
+/// Size of each write.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
-/// Synced at this interval, like a snapshot: the syncs of a node's log wait behind all that this file has left unsynced.
+/// Bytes between syncs, as for snapshots. The syncs of a node's log wait behind all unsynced data of this file.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Writes all of `from` into the file. It is on disk once this returns.
+/// Copies all of `from` into the file, and syncs it.
 pub(crate) async fn store(from: impl AsyncRead + Unpin, mut to: File) -> io::Result<()> {
     let mut from = BufReader::with_capacity(PIECE_BYTES, from);
     while copy_buf(&mut (&mut from).take(SYNC_BYTES), &mut to).await? > 0 {

@@ -1,4 +1,4 @@
-//! The status of a cluster, from what its nodes say.
+//! The commands `status` and `watch`: combine the nodes' statuses into a report on the cluster.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,22 +13,22 @@ use crate::options::Options;
 use crate::print;
 use crate::text::{number, printable, table};
 
-/// So many of a node's warnings are shown.
+/// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
 
-/// What one node says.
+/// The result of querying 1 endpoint.
 pub(crate) struct Seen<'a> {
     endpoint: &'a str,
     status: Result<Status, Error>,
     cluster_id: Option<ClusterId>,
-    /// How long a linearizable read takes on it, or why it fails.
+    /// The latency of a linearizable read on the node, or the reason why the read failed.
     readiness: Result<Duration, String>,
 }
 
-/// A node that has not answered a linearizable read by then does not serve.
+/// Timeout of the linearizable read. A node that exceeds it counts as not ready.
 const READ_MAX: Duration = Duration::from_secs(2);
 
-/// Asks each node for its status, and whether it serves.
+/// Queries each node's status, cluster ID and readiness.
 pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a>> {
     let look = nodes.iter().map(async |(endpoint, node)| {
         let begun = Instant::now();
@@ -51,7 +51,7 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
     join_all(look).await
 }
 
-/// Shows the status of the cluster. An error if no node serves.
+/// Prints the status of the cluster. Fails if no node is ready.
 pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     if options.json {
         let config = StatusPageConfig::default().admin_command(Some(options.program()));
@@ -87,7 +87,7 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
     readiness.as_ref().map(drop).map_err(|reason| format!("{whole} does not serve: {reason}"))
 }
 
-/// The cluster ID of the nodes that have one. If the IDs differ, each ID is followed by its endpoints.
+/// Formats the cluster IDs that the nodes reported. If the IDs differ, each ID is followed by its endpoints.
 fn cluster_ids(seen: &[Seen<'_>]) -> Option<String> {
     let mut endpoints: BTreeMap<ClusterId, Vec<&str>> = BTreeMap::new();
     for seen in seen {
@@ -104,18 +104,18 @@ fn cluster_ids(seen: &[Seen<'_>]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n") + "\n")
 }
 
-/// What is wrong with an endpoint, which the error may name already.
+/// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
 pub(crate) fn said(endpoint: &str, error: &str) -> String {
     let error = error.strip_suffix("; it did not happen").unwrap_or(error);
     if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
 }
 
-/// How much a node knows of the cluster: most, if it serves and leads.
+/// Returns a sort key for how authoritative a node's status is: by readiness, leadership, term and commit index.
 fn knows(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
     (serves, status.role == Role::Leader, status.generation.round, status.commit.0)
 }
 
-/// The cluster as the first of these nodes sees it, and what is wrong with any. Remedies begin with `program`.
+/// Formats the cluster as the first node in `responses` sees it, and the problems of all nodes. Remedies start with `program`.
 fn describe(
     answered: &[(&Status, &Result<Duration, String>)],
     cluster_ids: Option<String>,
@@ -149,7 +149,7 @@ fn describe(
     parts.join("\n")
 }
 
-/// The newest warnings of a node. They are no problems, because the node keeps them when their cause is gone.
+/// Formats a node's newest warnings. They do not count as problems, because the node keeps them after their cause is gone.
 fn warnings(status: &Status) -> Option<String> {
     let earlier = status.notes.len().saturating_sub(WARNINGS_MAX);
     let more = if earlier > 0 { format!(" ({earlier} more with --json)") } else { String::new() };
@@ -186,7 +186,7 @@ fn members(status: &Status) -> String {
     table(&rows, 3)
 }
 
-/// The members as a list.
+/// Formats the members as a table.
 pub(crate) fn list(members: &Membership) -> String {
     let heading = ["NODE", "ADDRESS", "VOTES"].map(str::to_owned).to_vec();
     let row = |id| {

@@ -1,11 +1,11 @@
-//! Where a file is written: beside its place at first, so that it is there once it is whole.
+//! Resolves the destination of a backup, and creates the temporary file that is renamed to it once complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempPath;
 
-/// The place behind all links. Refuses one that is taken by anything but a file that may be replaced.
+/// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file and `overwrite` is true.
 pub(crate) fn place(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
     let path = file.display();
     match file.canonicalize() {
@@ -26,15 +26,15 @@ pub(crate) fn place(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
     }
 }
 
-/// An empty file beside the place, which only this user may read: a state can hold secrets. It is removed if it stays there.
+/// Creates an empty temporary file beside `destination`, with mode 0600 because a state can hold secrets. It is removed unless persisted.
 pub(crate) fn beside(place: &Path) -> io::Result<(std::fs::File, TempPath)> {
     let mut prefix = place.file_name().unwrap_or_default().to_owned();
     prefix.push(".part-");
-    // The name is random: a process that was killed may have left one, and in a container all have the same ID.
+    // The name is random: a killed process may have left a file behind, and in a container every run has the same process ID.
     Ok(tempfile::Builder::new().prefix(&prefix).tempfile_in(folder(place))?.into_parts())
 }
 
-/// The folder that the place is in.
+/// Returns the directory that contains `destination`.
 pub(crate) fn folder(place: &Path) -> &Path {
     place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

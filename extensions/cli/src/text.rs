@@ -1,6 +1,6 @@
-//! Text for a terminal.
+//! Text formatting for a terminal.
 
-/// Text from the cluster as it is safe to print: control characters, which a terminal would obey, are escaped.
+/// Escapes the control characters in untrusted text, so that the terminal does not interpret them.
 pub(crate) fn printable(text: &str) -> String {
     let escape = |letter: char| {
         if letter.is_control() { letter.escape_default().collect() } else { String::from(letter) }
@@ -8,14 +8,14 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// A number with commas between the thousands.
+/// Formats a number with commas as thousands separators.
 pub(crate) fn number(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev().map(|group| String::from_utf8_lossy(group).into_owned());
     groups.collect::<Vec<_>>().join(",")
 }
 
-/// Rows as columns of the same width. The columns from `right` on are aligned to the right.
+/// Formats rows as aligned columns. The columns from index `right` on are right-aligned.
 pub(crate) fn table(rows: &[Vec<String>], right: usize) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width =

@@ -1,4 +1,4 @@
-//! The service Cluster: the members and their addresses.
+//! etcd's Cluster service: membership changes and the member list.
 
 use coordination::Done;
 use quorate::{Address, ConnectionState, Error, Membership, NodeId, ReadLevel};
@@ -19,7 +19,7 @@ const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
 
 #[async_trait]
 impl Cluster for Member {
-    /// The new member is a learner until it has caught up, and then gets its vote if it was to have one.
+    /// Adds the member as a learner. Unless it was requested as a learner, it is promoted once it has caught up.
     async fn member_add(
         &self,
         request: Request<MemberAddRequest>,
@@ -36,7 +36,7 @@ impl Cluster for Member {
         if members.iter().any(|member| member.id == id.0) {
             return Err(Status::failed_precondition("etcdserver: member ID already exist"));
         }
-        // Told first: a learner of which nobody knows that it awaits its vote would never get it.
+        // Announce first: a learner that is not recorded as awaiting its vote would never be promoted.
         let told = Announcement { peer_urls, awaits_vote: !is_learner, ..Announcement::default() };
         self.announce(id, Some(told)).await?;
         if let Err(error) = self.node().add_learner(id, address.to_string()).await {
@@ -62,7 +62,7 @@ impl Cluster for Member {
         Ok(Response::new(MemberRemoveResponse { header: self.header_of_members(), members }))
     }
 
-    /// The member keeps its id, also when it is started with other URLs.
+    /// Changes a member's peer URLs. The member keeps its ID, even if it restarts with other URLs.
     async fn member_update(
         &self,
         request: Request<MemberUpdateRequest>,
@@ -113,7 +113,7 @@ impl Cluster for Member {
     }
 }
 
-/// The address in a URL for other members, if it is one.
+/// Returns the address in a peer URL, or `None` if the URL is invalid.
 pub(crate) fn dialled(url: &str) -> Option<Address> {
     let (scheme, address) = url.split_once("://")?;
     let is_known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
@@ -121,7 +121,7 @@ pub(crate) fn dialled(url: &str) -> Option<Address> {
 }
 
 impl Member {
-    /// Answers about members have no revision.
+    /// Returns the header for membership responses, which have no revision.
     fn header_of_members(&self) -> Option<ResponseHeader> {
         self.header(coordination::Revision::ZERO)
     }
@@ -136,7 +136,7 @@ impl Member {
         id.ok_or_else(|| Status::not_found("etcdserver: member not found"))
     }
 
-    /// The members, as the leader knows them.
+    /// Returns the members according to the leader.
     async fn members(&self) -> Result<Vec<wire::Member>, Status> {
         let members = self.node().members().await.map_err(|error| of_error(&error))?;
         self.described(&members).await
@@ -154,7 +154,7 @@ impl Member {
         Ok(membership.members().map(describe).collect())
     }
 
-    /// Tells the others who this member is, unless they know. Returns once the cluster works.
+    /// Publishes this member's name and URLs, unless the replicated state has them already. Succeeds only if the cluster is available.
     pub(crate) async fn introduce(&self, mut told: Announcement) -> Result<(), Status> {
         let id = self.node().id();
         let known = self.read(ReadLevel::Linearizable, move |state| state.members.get(&id).cloned());
@@ -166,7 +166,7 @@ impl Member {
         Ok(())
     }
 
-    /// The leader's part: gives members their vote that were added as voters and have been started.
+    /// On the leader, promotes the learners that were added as voters and have started.
     pub(crate) async fn promote_those_who_wait(&self) {
         let status = self.status().borrow().clone();
         let learners = status.membership.learners();

@@ -1,16 +1,16 @@
-//! [`common_name`]: the user whom a certificate names.
+//! [`common_name`]: extracts the user name from a client certificate.
 
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// The common name in a certificate's subject: the last one, if there are several.
+/// Returns the common name in a certificate's subject. If there are several, returns the last.
 pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    // The only part of a certificate that rustls gives away is that of an authority.
+    // rustls exposes the subject only for trust anchors.
     let mut parsed = RootCertStore::empty();
     parsed.add(certificate.clone()).ok()?;
     let mut parts = parsed.roots.first()?.subject.as_ref();
     let mut name = None;
-    // A subject is a sequence of sets, and each set one of pairs of a type and a text.
+    // A subject is a sequence of sets of (type, text) pairs.
     while let Some((SET, mut set)) = value(&mut parts) {
         while let Some((SEQUENCE, mut pair)) = value(&mut set) {
             if value(&mut pair) == Some((OBJECT_IDENTIFIER, COMMON_NAME)) {
@@ -21,14 +21,14 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     name.filter(|name| !name.is_empty()).map(ToOwned::to_owned)
 }
 
-/// Tags of DER.
+/// DER tags.
 const OBJECT_IDENTIFIER: u8 = 6;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
-/// 2.5.4.3
+/// The object identifier 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
-/// Takes the next value off: its tag and its content.
+/// Consumes the next DER value of `from`, and returns its tag and content.
 fn value<'a>(from: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     let (&[tag, length], mut rest) = from.split_first_chunk()?;
     let mut length = usize::from(length);

@@ -1,4 +1,4 @@
-//! [`Retention`]: how much history a cluster keeps by itself.
+//! Automatic compaction of the key history, configured by [`Retention`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::member::Member;
 
-/// How much history a cluster keeps by itself.
+/// The amount of history that automatic compaction keeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retention {
-    /// That of so long.
+    /// The history of this duration.
     Time(Duration),
-    /// So many revisions.
+    /// This number of revisions.
     Revisions(u64),
 }
 
-/// How often the history is compacted, at most and at least.
+/// The shortest and the longest interval between compactions.
 const EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
-/// Compacts the history as long as the node runs. The leader does it for all; the others remember what it would need if they came to lead.
+/// Compacts the history periodically until the node stops. Only the leader proposes; followers record revisions in case they become leader.
 pub(crate) async fn compact(member: Member, retention: Retention) {
     let every = match retention {
         Retention::Time(time) => (time / 10).clamp(EVERY.0, EVERY.1),
@@ -36,18 +36,18 @@ pub(crate) async fn compact(member: Member, retention: Retention) {
         };
         let leads = member.node().known_leader() == Some(member.node().id());
         if let Some(upto) = upto.filter(|upto| leads && *upto > Revision::ZERO) {
-            // Refused if nothing has changed since the last time, or without a majority.
+            // Fails if nothing has changed since the last compaction, or without a majority.
             let _ = member.propose(Command::Compact(upto)).await;
         }
     }
 }
 
-/// When the store was at which revision.
+/// Samples of the store's revision, oldest first.
 #[derive(Default)]
 struct Seen(VecDeque<(Instant, Revision)>);
 
 impl Seen {
-    /// The newest revision that was there so long ago.
+    /// Records `newest`, then removes the samples that are at least `time` old and returns the newest removed revision.
     fn before(&mut self, time: Duration, newest: Revision, now: Instant) -> Option<Revision> {
         self.0.push_back((now, newest));
         let mut found = None;

@@ -1,4 +1,4 @@
-//! gRPC's own health check.
+//! The standard gRPC health service.
 
 use std::pin::Pin;
 
@@ -10,7 +10,7 @@ use crate::wire::health::health_check_response::ServingStatus;
 use crate::wire::health::health_server::Health;
 use crate::wire::health::{HealthCheckRequest, HealthCheckResponse};
 
-/// Only the whole server has a state, under the empty name.
+/// Returns the serving status. Only the server as a whole has a status, under the empty service name.
 fn look(request: Request<HealthCheckRequest>) -> Result<HealthCheckResponse, Status> {
     if !request.into_inner().service.is_empty() {
         return Err(Status::not_found("unknown service"));
@@ -29,7 +29,7 @@ impl Health for Member {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-    /// It serves until the stream breaks.
+    /// Sends `SERVING` once. The status does not change while the stream is open.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

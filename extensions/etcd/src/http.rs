@@ -1,4 +1,4 @@
-//! What etcd answers over plain HTTP: health for probes, its version, and metrics.
+//! etcd's plain HTTP endpoints: health probes, version and metrics.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use quorate::{ReadLevel, Role};
 use crate::member::{LOCAL, Member, VERSION};
 use crate::standing::has_leader;
 
-/// The answer to a request that is not gRPC.
+/// Handles a request that is not gRPC.
 pub(crate) async fn answer(member: &Member, method: Method, uri: Uri) -> Response<String> {
     if !matches!(method, Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
@@ -63,7 +63,7 @@ async fn check(member: &Member, checks: &[(&str, ReadLevel)], is_verbose: bool) 
     }
 }
 
-/// Under etcd's names, so that dashboards and alerts go on working.
+/// Renders the metrics under etcd's names, so that existing dashboards and alerts keep working.
 async fn metrics(member: &Member) -> Response<String> {
     let Ok(contents) = member.contents(LOCAL).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "the member has stopped\n");

@@ -1,4 +1,4 @@
-//! The service Lease.
+//! etcd's Lease service.
 
 use std::pin::Pin;
 
@@ -18,7 +18,7 @@ use crate::wire::{
     LeaseTimeToLiveResponse,
 };
 
-/// Renewals of one stream that are under way at once. Clients send those of all their leases together.
+/// Maximum number of renewals in flight per stream. Clients send the renewals of all their leases together.
 const RENEWED_AT_ONCE_MAX: usize = 64;
 
 #[async_trait]
@@ -108,7 +108,7 @@ impl Lease for Member {
 }
 
 impl Member {
-    /// A lease that has ended is no error: its time is 0, and the stream goes on.
+    /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the stream stays open.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         match self.propose(Command::Renew(vec![LeaseId(id)])).await? {
             Done::Renewed { revision, ttls_seconds } => {

@@ -1,8 +1,8 @@
 //! A replicated store that clients of etcd v3 work with unchanged, on any engine of quorate.
 //!
-//! Most people want the program, `quorate-etcd`, which takes etcd's flags. The crate's README has the commands, and `docs/etcd.md` the
-//! manual. This library is what the program is made of: a service that runs such a member itself starts a node with [`State`], and opens a
-//! port for clients beside it:
+//! Most users want the program `quorate-etcd`, which accepts etcd's flags. The crate's README has the commands, and `docs/etcd.md` is the
+//! manual. The program is built from this library. To embed a member, start a node with [`State`] and open a client port with a
+//! [`Server`]:
 //!
 //! ```no_run
 //! use quorate::{LocalNetwork, MemoryLog, Node, Raft};
@@ -22,15 +22,15 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # How it is made
+//! # Structure
 //!
 //! ```text
 //! socket ─► server ─► KV, Lease, Lock, Cluster, ... ──► Node ─► log ─► State ─► Store of quorate-coordination
 //!                 └─► Watch ◄──────────────────────────── Watches ◄────────────────┘
 //! ```
 //!
-//! The store has etcd's semantics, so what is here translates: messages into commands and queries, refusals into etcd's codes and
-//! texts, which clients compare letter by letter.
+//! The store has etcd's semantics, so this crate only translates: messages into commands and queries, and errors into etcd's codes and
+//! texts, which clients compare exactly.
 
 mod accounts;
 mod auth;

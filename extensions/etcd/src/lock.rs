@@ -1,4 +1,4 @@
-//! The services Lock and Election.
+//! etcd's Lock and Election services.
 
 use std::pin::Pin;
 
@@ -27,7 +27,7 @@ impl Lock for Member {
         Ok(fenced(LockResponse { header: self.header(holder.revision), key: holder.key }, holder.created))
     }
 
-    /// A lock that is no longer held is no error.
+    /// Releases a lock. Succeeds even if the lock is no longer held.
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let delete = Transaction::new().then(Delete::new(request.into_inner().key));
         let deleted = self.change(delete).await.map_err(without_code)?;
@@ -35,14 +35,15 @@ impl Lock for Member {
     }
 }
 
-/// An answer with the holder's fencing token. It is in the metadata, where clients with etcd's messages can read it.
+/// Adds the holder's fencing token to a response. The token is metadata, so clients can read it without changing etcd's messages.
 fn fenced<A>(answer: A, created: Revision) -> Response<A> {
     let mut answer = Response::new(answer);
     answer.metadata_mut().insert("fencing-token", created.0.into());
     answer
 }
 
-/// In etcd, these services are clients of the others, and pass on only the words. `Unavailable` stays, so that clients try again.
+/// Replaces the status code by `Unknown`, as in etcd, where these services are clients of the other services and forward only the text.
+/// Keeps `Unavailable`, so that clients retry.
 fn without_code(status: Status) -> Status {
     if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
 }
@@ -92,7 +93,7 @@ impl Election for Member {
 
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-    /// The leader now, and whenever it or its value changes.
+    /// Streams the current leader, and every later change of the leader or of its value.
     async fn observe(
         &self,
         request: Request<LeaderRequest>,
@@ -103,7 +104,7 @@ impl Election for Member {
             let name = name.clone();
             async move {
                 loop {
-                    // Nobody is shown a former leader first. What follows is read behind that, as this member applies it.
+                    // The first read is linearizable, so that the stream never starts with a deposed leader. Later reads follow the local state.
                     let level = if after.is_none() { ReadLevel::Linearizable } else { LOCAL };
                     if let Some(after) = after {
                         member.queue_changes(&name, after).await?;

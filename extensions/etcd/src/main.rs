@@ -1,4 +1,4 @@
-//! `quorate-etcd`: a replicated store that etcd's clients work with. It takes etcd's flags.
+//! `quorate-etcd`: a replicated store for etcd's clients. It accepts etcd's flags.
 
 #![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
 
@@ -14,9 +14,9 @@ use std::thread;
 use flags::{Asked, Settings};
 use tokio::runtime::Runtime;
 
-/// The files that a member keeps for its log, its snapshots and the other members.
+/// File descriptors that a member reserves for its log, its snapshots and its peers.
 const OWN_FILES: usize = 150;
-/// A port accepts so many clients, however low the system's limit is.
+/// Minimum connection limit of a port, however low the limit of open files is.
 const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
@@ -31,11 +31,11 @@ fn main() -> ExitCode {
 
 fn asked() -> Result<(), String> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
-        Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's are text
+        Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });
     let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let (flags, mut members) = match Asked::read(arguments, environment)? {
-        // A reader that has gone, such as `head`, is no problem.
+        // A broken pipe, as with `head`, is not an error.
         Asked::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
         Asked::Member(flags) => (flags.clone(), vec![Settings::of(&flags)?]),
         Asked::Restore(file, flags) => {
@@ -50,7 +50,7 @@ fn asked() -> Result<(), String> {
     run_all(members)
 }
 
-/// Lets clients take only those files that the members don't need themselves. The system's limit is raised as far as it lets, as etcd does.
+/// Raises the limit of open files to its maximum, as etcd does, and limits client connections to the descriptors that the members do not need.
 fn share_files(members: &mut [Settings]) {
     let files = rlimit::increase_nofile_limit(u64::MAX).ok().and_then(|files| usize::try_from(files).ok());
     let of_member = files.unwrap_or(usize::MAX) / members.len().max(1);
@@ -64,10 +64,10 @@ fn runtime() -> Result<Runtime, String> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
 }
 
-/// Runs each member on a thread of its own, until all have ended or one has failed.
+/// Runs each member on its own thread, until all have stopped or any has failed.
 fn run_all(members: Vec<Settings>) -> Result<(), String> {
     let members = match <[_; 1]>::try_from(members) {
-        // For other threads than the main one, glibc extends the heap with a system call for each page.
+        // Use the main thread: on other threads, glibc extends the heap with a system call for each page.
         Ok([only]) => return runtime()?.block_on(run::run(only)),
         Err(several) => several,
     };
@@ -75,7 +75,7 @@ fn run_all(members: Vec<Settings>) -> Result<(), String> {
     for settings in members {
         let sender = sender.clone();
         let member = move || {
-            // Nobody listens once another member has failed.
+            // The receiver is gone once another member has failed.
             let _ = sender.send(runtime().and_then(|runtime| runtime.block_on(run::run(settings))));
         };
         thread::Builder::new().name("member".to_owned()).spawn(member).map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! The service Maintenance.
+//! etcd's Maintenance service: status, alarms, hashes, snapshots and leadership transfer.
 
 use std::pin::Pin;
 
@@ -20,12 +20,12 @@ use crate::wire::{
     SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 
-/// Both kinds for each member, if there are as many as can be.
+/// Maximum number of alarms: both kinds for each of 1024 members.
 const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
 impl Maintenance for Member {
-    /// Only people raise alarms, and these stop nothing: no quota ends writes, and a member whose data differs stops by itself.
+    /// Lists, raises or disarms alarms. Only clients raise alarms, and alarms block nothing: there is no quota, and a divergent member stops itself.
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
         let (action, kind) = (request.action(), request.alarm());
@@ -53,7 +53,7 @@ impl Maintenance for Member {
         Ok(Response::new(AlarmResponse { header: self.header_now(), alarms: alarms.collect() }))
     }
 
-    /// It answers without a leader, too.
+    /// Returns this member's status. Works without a leader.
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.require_known()?;
         let contents = self.contents(LOCAL).await?;
@@ -76,7 +76,7 @@ impl Maintenance for Member {
         }))
     }
 
-    /// The state is in memory, and the log is rewritten as it grows.
+    /// Does nothing: the state is in memory, and the log is compacted as it grows.
     async fn defragment(
         &self,
         _: Request<DefragmentRequest>,
@@ -128,7 +128,7 @@ impl Maintenance for Member {
     }
 }
 
-/// What the leader refuses is no reason to try again elsewhere.
+/// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
 pub(crate) fn refused_or(error: &Error) -> Status {
     match error {
         Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
@@ -137,7 +137,7 @@ pub(crate) fn refused_or(error: &Error) -> Status {
 }
 
 impl Member {
-    /// A number by which people compare members. It is not etcd's.
+    /// Returns a hash of the keys at `revision`, for comparing members, and the hashed contents. The hash differs from etcd's.
     async fn hash_at(&self, revision: Option<Revision>) -> Result<(u32, coordination::Contents), Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let contents = self.contents(LOCAL).await?;

@@ -1,4 +1,4 @@
-//! [`Member`]: a running node as the services see it.
+//! [`Member`]: a running node and the resources that all gRPC services share.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,16 +25,16 @@ use crate::threads::Threads;
 use crate::watch_scheduler::WatchScheduler;
 use crate::wire::ResponseHeader;
 
-/// The version of etcd whose behaviour this is, in the form in which clients compare versions. Kubernetes asks servers from 3.5.13 on for
-/// the progress of watches.
+/// The etcd version that this server reports, in the format that clients compare. Kubernetes requests watch progress from servers of
+/// version 3.5.13 and later.
 pub const VERSION: &str = concat!("3.6.5-quorate.", env!("CARGO_PKG_VERSION"));
 
-/// The keys of all long lists that clients have not taken yet. Each takes 8 bytes.
+/// Maximum number of unsent keys in all large range responses. Each key takes 8 bytes.
 const LISTED_KEYS_MAX: usize = 32_000_000;
-/// The memory of all watchers, in bytes.
+/// Maximum memory of all watchers, in bytes.
 const WATCHER_BYTES_MAX: usize = 1 << 30;
 
-/// A running node as the services see it, on behalf of one caller. All services are implemented on it.
+/// A handle to a running node that executes requests on behalf of 1 caller. All gRPC services are implemented on this type.
 #[derive(Clone)]
 pub(crate) struct Member {
     shared: Arc<Shared>,
@@ -56,12 +56,12 @@ struct Shared {
     status: watch::Receiver<NodeStatus>,
     standing: watch::Receiver<Availability>,
     contenders: Contenders,
-    /// This member knows that leases count measured time.
+    /// Whether this member has seen that leases use measured (monotonic) time instead of log time.
     measures_time: AtomicBool,
 }
 
 impl Member {
-    /// For the server's own requests.
+    /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
         let (cluster_id, status) = (number_of(&[node.cluster().as_str()]), node.watch());
         let standing = standing::of(status.clone(), config.election_timeout.saturating_mul(3));
@@ -92,7 +92,7 @@ impl Member {
         Self { shared: Arc::new(shared), caller: Caller::Server }
     }
 
-    /// The same for this caller's requests.
+    /// Returns a handle to the same node that acts for `caller`.
     pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
         Self { shared: self.shared.clone(), caller }
     }
@@ -113,7 +113,7 @@ impl Member {
         &self.shared.feeds
     }
 
-    /// The accounts, as far as this member knows.
+    /// Returns the locally applied accounts, which may be stale.
     pub(crate) fn accounts(&self) -> Arc<Accounts> {
         self.shared.feeds.accounts_now()
     }
@@ -126,17 +126,17 @@ impl Member {
         &self.shared.tally
     }
 
-    /// Where many keys are looked at.
+    /// Returns the pool for reads that scan many keys.
     pub(crate) fn searches(&self) -> &Threads {
         &self.shared.searches
     }
 
-    /// Room for a list of so many keys, unless others have taken it.
+    /// Reserves budget for a response with `keys` unsent keys. Returns `None` if the budget is exhausted.
     pub(crate) fn room_to_list(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
         self.shared.listed_keys.clone().try_acquire_many_owned(keys.try_into().ok()?).ok()
     }
 
-    /// Room for a watcher of so many bytes, unless others have taken it.
+    /// Reserves `bytes` of memory for a watcher. Returns `None` if the budget is exhausted.
     pub(crate) fn room_to_watch(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.shared.watcher_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
@@ -149,7 +149,7 @@ impl Member {
         self.shared.token_lifetime
     }
 
-    /// The node's status as it changes.
+    /// Returns a receiver of the node's status.
     pub(crate) fn status(&self) -> &watch::Receiver<NodeStatus> {
         &self.shared.status
     }
@@ -158,12 +158,12 @@ impl Member {
         self.shared.standing.clone()
     }
 
-    /// Those who wait in queues. Locked only for a moment.
+    /// Locks the table of pending lock and campaign requests. The guard must be held only briefly.
     pub(crate) fn contenders(&self) -> MutexGuard<'_, HashMap<Bytes, Contender>> {
         self.shared.contenders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What each answer begins with. `revision` is that of the request, not the newest one: clients take their writes' revision from it.
+    /// Returns a response header. `revision` must be that of the request, not the newest: clients read the revision of their writes from it.
     #[expect(
         clippy::unnecessary_wraps,
         reason = "messages may lack other messages, so they are made of options"
@@ -174,29 +174,29 @@ impl Member {
         Some(ResponseHeader { cluster_id, member_id, revision: signed(revision.0), raft_term })
     }
 
-    /// A header for answers that concern no key.
+    /// Returns a response header with the newest local revision, for responses that concern no key.
     pub(crate) fn header_now(&self) -> Option<ResponseHeader> {
         self.header(self.watches().revision())
     }
 
-    /// A command for the store, on behalf of the caller.
+    /// Wraps a store command with the caller's identity.
     pub(crate) fn command(&self, command: coordination::Command) -> Command {
         match &self.caller {
             Caller::Nobody => Command::Store(command),
-            // Members of an earlier version know no callers, and then nobody needs an account.
+            // Members of an earlier version cannot decode callers. With such members, authentication is disabled.
             _ if !self.accounts().is_enabled() => Command::Store(command),
             caller => Command::As(caller.clone(), command),
         }
     }
 
-    /// Has a command for the store carried out, if the caller may do that.
+    /// Proposes a store command on behalf of the caller, and returns its result. Permissions are checked when the command is applied.
     pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
             self.accounts().check_known(&self.caller).map_err(status::of_account)?;
         }
         let measures_time = &self.shared.measures_time;
         if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
-            // Otherwise the first lease would begin by wall clocks. Members of an earlier version know no others.
+            // Switch to measured time first, or the first lease would start on wall clocks. Members of an earlier version support only those.
             match self.node().propose(coordination::Command::MEASURE.into()).await {
                 Ok(_) => measures_time.store(true, Ordering::Relaxed),
                 Err(Error::Refused { .. }) => {}
@@ -212,7 +212,7 @@ impl Member {
         answer.map_err(|refusal| status::of_answer(&refusal))
     }
 
-    /// Reads the replicated state. `read` should be short: nothing is applied meanwhile.
+    /// Reads the replicated state. `read` should be short, because it blocks the applying of commands.
     pub(crate) async fn read<A: Send + 'static>(
         &self,
         level: ReadLevel,
@@ -223,12 +223,12 @@ impl Member {
         self.shared.node.read_at(level, read).await.map_err(|error| status::of_error(&error))
     }
 
-    /// The keys, to be searched for what concerns nobody's permissions.
+    /// Returns a copy-on-write view of all keys, without a permission check.
     pub(crate) async fn contents(&self, level: ReadLevel) -> Result<Contents, Status> {
         self.read(level, |state| state.store.contents().clone()).await
     }
 
-    /// The keys, to be searched in this range only, if the caller may read it.
+    /// Returns a copy-on-write view of all keys if the caller may read `range`. Only `range` may be queried in the view.
     pub(crate) async fn readable(&self, range: &KeyRange, level: ReadLevel) -> Result<Contents, Status> {
         let look = |state: &State| (state.accounts.clone(), state.store.contents().clone());
         let (accounts, contents) = self.read(level, look).await?;
@@ -236,22 +236,22 @@ impl Member {
         Ok(contents)
     }
 
-    /// Refuses callers without an account, if one is needed.
+    /// Rejects unauthenticated callers if authentication is enabled.
     pub(crate) fn require_known(&self) -> Result<(), Status> {
         self.accounts().check_known(&self.caller).map_err(status::of_account)
     }
 
-    /// Refuses everyone but administrators.
+    /// Rejects callers without the role `root` if authentication is enabled.
     pub(crate) async fn require_root(&self, level: ReadLevel) -> Result<(), Status> {
         let accounts = self.read(level, |state| state.accounts.clone()).await?;
         accounts.check_root(&self.caller).map_err(status::of_account)
     }
 }
 
-/// What this member has applied, whether it reaches others or not.
+/// Reads this member's applied state without contacting other members. etcd calls this a serializable read.
 pub(crate) const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// The id of the member that was added, or begun, with these URLs for its peers. All members compute the same one.
+/// Returns the ID of the member that was added or bootstrapped with `peer_urls`. All members compute the same ID.
 pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(|url| url.trim_end_matches('/')).collect();
     urls.sort_unstable();
@@ -259,7 +259,7 @@ pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     NodeId(number_of(&urls))
 }
 
-/// A number for these words, the same everywhere and never 0: FNV-1a, mixed so that all bits depend on all words.
+/// Returns a non-zero hash that is the same on every platform: FNV-1a, with a final mix so that every bit depends on all words.
 fn number_of(words: &[&str]) -> u64 {
     let bytes = words.iter().flat_map(|word| word.bytes().chain([0]));
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -269,7 +269,7 @@ fn number_of(words: &[&str]) -> u64 {
     (mixed ^ (mixed >> 29)).max(1)
 }
 
-/// A number as etcd's messages have it.
+/// Converts to the `int64` of etcd's messages, saturating.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

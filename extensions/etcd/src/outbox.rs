@@ -1,6 +1,6 @@
-//! [`Outbox`]: sends what a connection has written in one turn with one system call.
+//! [`BufferedStream`]: sends everything that a connection writes during 1 poll with 1 system call.
 //!
-//! HTTP/2 flushes after each message of 256 bytes or more, however many others wait behind it.
+//! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are queued.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,16 +11,16 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::StdError;
 
-/// So many bytes wait at most. Then the writer waits for the socket.
+/// Capacity of the write buffer. When it is full, the writer waits for the socket.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
-/// A stream that ignores flushes. The connection gets one clone, and another one [`drive`](Self::drive)s the connection.
+/// A stream that buffers writes and ignores flushes. The HTTP connection owns 1 clone, and [`drive`](Self::drive) is called on another.
 pub(crate) struct Outbox<I>(Arc<Mutex<Waiting<I>>>);
 
 struct Waiting<I> {
     stream: I,
     bytes: Vec<u8>,
-    /// How many of them the stream has taken.
+    /// Length of the prefix of `bytes` that is already written to `stream`.
     sent: usize,
 }
 
@@ -35,14 +35,14 @@ impl<I> Outbox<I> {
         Self(Arc::new(Mutex::new(Waiting { stream, bytes: Vec::new(), sent: 0 })))
     }
 
-    /// Only the connection's own task locks it.
+    /// Locks the buffer. Only the connection's task calls this, so the lock is uncontended.
     fn waiting(&self) -> MutexGuard<'_, Waiting<I>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<I: AsyncWrite + Unpin> Outbox<I> {
-    /// Runs the connection, and sends what it has written whenever it has nothing more to do.
+    /// Runs the connection, and flushes the buffer after each poll.
     pub(crate) async fn drive<C, E>(&self, mut connection: Pin<&mut C>) -> Result<(), StdError>
     where
         C: Future<Output = Result<(), E>>,

@@ -1,4 +1,4 @@
-//! [`Passwords`]: hashes and compares passwords, which is slow by intention, and so not on the node's task.
+//! [`Passwords`]: hashes and verifies passwords on blocking threads, because bcrypt is slow by design.
 
 use bcrypt::BcryptError;
 use tonic::Status;
@@ -28,7 +28,7 @@ impl Passwords {
         })
     }
 
-    /// Whether the password has this hash. Without one it takes as long, so that nobody learns which users there are.
+    /// Returns true if the password matches `hash`. Takes equally long without a hash, so that timing does not reveal which users exist.
     pub(crate) async fn fits(&self, password: String, hash: Option<Hidden<String>>) -> Result<bool, Status> {
         let cost = self.cost;
         self.threads

@@ -1,4 +1,4 @@
-//! What gRPC puts around messages, for the methods that encode their answers piece by piece. Generated ones encode each as a whole.
+//! gRPC message framing, for the methods that encode their responses in chunks. Generated methods encode each response as a whole.
 
 use bytes::{BufMut, Bytes};
 use hyper::body::{Frame, Incoming};
@@ -12,20 +12,20 @@ use tonic_prost::ProstDecoder;
 
 use crate::status::MESSAGE_BYTES_MAX;
 
-/// After so many bytes the next piece begins.
+/// Size after which a chunk of a response body ends.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
-/// Before each message: whether it is compressed, and its length.
+/// Size of gRPC's message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
-/// Most requests fit. The decoder makes room for longer ones.
+/// Initial size of the decode buffer. It fits most requests and grows for larger ones.
 const REQUEST_BYTES: usize = 256;
 
-/// The messages of a call.
+/// Returns the stream of request messages of a call.
 pub(crate) fn requests<Q: Message + Default + 'static>(call: Request<Incoming>) -> Streaming<Q> {
     let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, PIECE_BYTES));
     Streaming::new_request(decoder, call.into_body(), None, Some(MESSAGE_BYTES_MAX))
 }
 
-/// The message of a call that has one.
+/// Returns the request message of a unary call.
 pub(crate) async fn first<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
     messages.message().await?.ok_or_else(|| Status::internal("Missing request message."))
 }
@@ -36,7 +36,7 @@ pub(crate) fn response(pieces: Body) -> Response<Body> {
     response
 }
 
-/// Begins a message with these fields. Further ones of so many bytes must follow: fields may come in any order.
+/// Appends the prefix of a message and `fields`. Exactly `further_bytes` of other fields must follow; protobuf allows any field order.
 pub(crate) fn begin(fields: &impl Message, further_bytes: u64, piece: &mut Vec<u8>) -> Result<(), Status> {
     let bytes = fields.encoded_len() as u64 + further_bytes;
     let too_long = |_| Status::resource_exhausted(format!("a message cannot have {bytes} bytes"));
@@ -48,7 +48,7 @@ pub(crate) fn begin(fields: &impl Message, further_bytes: u64, piece: &mut Vec<u
     Ok(())
 }
 
-/// What follows the last message.
+/// Returns the trailers that end a response with `status`.
 pub(crate) fn end(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::with_capacity(1);
     status.add_header(&mut trailers)?;

@@ -1,5 +1,5 @@
-//! Queues of keys, of which locks and elections are made. Each contender has a key under the name, which ends with its lease; the oldest one
-//! holds the lock, or leads. Clients that build them of keys themselves use the same keys, so all meet.
+//! The wait queues behind locks and elections. Each contender puts the key `NAME/LEASE`, and the oldest key holds the lock or leads.
+//! Client libraries that implement locks themselves use the same keys, so they interoperate with these services.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,37 +23,37 @@ use crate::member::{LOCAL, Member, signed};
 use crate::standing;
 use crate::status::stopped;
 
-/// A contender without a lease gets one of this length, which nobody renews.
+/// TTL of the lease that is granted to a contender without a lease. The lease is not renewed.
 const LEASE_SECONDS: u64 = 60;
 
-/// The pause before a place is given up again, if that failed.
+/// Backoff before retrying the deletion of an abandoned key.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// A contender whose turn has come.
+/// A contender that has acquired the lock or won the election.
 pub(crate) struct Holder {
     pub(crate) key: Bytes,
-    /// Grows from holder to holder. What refuses lower ones than it has seen is safe from those that were paused.
+    /// The fencing token, which grows from holder to holder. A resource that rejects lower tokens than it has seen is safe from paused holders.
     pub(crate) created: Revision,
     pub(crate) lease: LeaseId,
-    /// The store's revision when it joined the queue, and when its turn came.
+    /// The store's revisions when the contender joined the queue, and when it reached the front.
     pub(crate) joined: Revision,
     pub(crate) revision: Revision,
 }
 
-/// The contenders whose requests this member is answering, by their keys.
+/// The contenders with pending requests on this member, by queue key.
 pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
 
-/// All requests for one key: a client that left may have come back before its first request has ended.
+/// The pending requests for 1 queue key. There can be several, because a client may retry before its cancelled request has ended.
 #[derive(Default)]
 pub(crate) struct Contender {
     requests: usize,
-    /// When one of these requests created the key.
+    /// The revision at which a pending request created the key.
     created: Revision,
-    /// When the key was created whose turn came.
+    /// The creation revision of the key that last reached the front of the queue.
     served: Revision,
 }
 
-/// One of these requests. When the last one ends before its turn, the key that they created is deleted.
+/// Guard for 1 pending request. If the last request for a key is dropped before it acquires the lock, the key that they created is deleted.
 struct Place {
     member: Member,
     key: Bytes,
@@ -70,7 +70,7 @@ impl Place {
         update(self.member.contenders().entry(self.key.clone()).or_default());
     }
 
-    /// Puts the key with this lease, unless it is there. Returns the store's revision, and what was there.
+    /// Puts the key with `lease` unless the key exists. Returns the store's revision and the existing pair, if any.
     async fn join(self, lease: LeaseId, value: Bytes) -> Result<(Revision, Option<KeyValue>), Status> {
         let join = Transaction::new()
             .when(Condition::missing(self.key.clone()))
@@ -100,21 +100,21 @@ impl Drop for Place {
         if created <= served {
             return;
         }
-        // The caller that joined may not be permitted to leave any more.
+        // Delete as the server: the caller may have lost its permission since it joined.
         let (member, key) = (self.member.on_behalf_of(Caller::Server), self.key.clone());
         let leave = Transaction::new().when(created_at(&key, created)).then(Delete::new(key.clone()));
-        // Proposed before the next request for this key can begin, and so carried out before it.
+        // Proposed under the lock, so it is applied before the next request for this key.
         let left = member.node().propose(member.command(Command::Transaction(leave)));
         drop(contenders);
         let again = async move {
             let has_failed = match left.await {
-                // Just now, accounts became needed.
+                // Authentication was enabled in the meantime.
                 Ok(answer) => answer.is_err(),
                 Err(error) => !matches!(error, Error::Stopped { .. }),
             };
             if has_failed {
                 sleep(AGAIN_AFTER).await;
-                // Dropped at once: so it is proposed again, unless there are new requests, which it is then left to.
+                // Dropping the new guard proposes the deletion again. If there are new requests for the key, they take it over.
                 Place::new(member, key)
                     .update(|contender| contender.created = contender.created.max(created));
             }
@@ -137,12 +137,12 @@ impl Member {
         }
     }
 
-    /// Joins the queue of this name, and waits for its turn. With the same lease again, the place is the same.
+    /// Joins the queue `name` and waits until this contender is first. A retry with the same lease keeps its position.
     pub(crate) async fn contend(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Holder, Status> {
         let lease = if lease == 0 { self.grant().await? } else { LeaseId(lease) };
         let key = Bytes::from([name, format!("/{lease}").as_bytes()].concat());
         let place = Place::new(self.clone(), key.clone());
-        // If the client leaves meanwhile, the task goes on, and finds out whether there is a key to delete.
+        // Spawned, so that it survives a cancelled request and finds out whether there is a key to delete.
         let joining = tokio::spawn(Place::new(self.clone(), key.clone()).join(lease, value.clone()));
         let joined =
             joining.await.map_err(|error| Status::internal(format!("joining ended early: {error}")))?;
@@ -163,14 +163,14 @@ impl Member {
         }
     }
 
-    /// Returns the store's revision once nobody is ahead.
+    /// Waits until no older key is in the queue, and returns the store's revision.
     async fn wait_for_turn(&self, name: &[u8], key: &[u8], created: Revision) -> Result<Revision, Status> {
         let ahead = RangeQuery::new(prefix(name))
             .created_within(Revision::ZERO, created.prev())
             .order(OrderBy::CreateRevision, Direction::Descending)
             .limit(1);
         loop {
-            // This member has applied the key, and with it all that are older.
+            // This member has applied the key, and therefore all older keys.
             let contents = self.readable(&prefix(name), LOCAL).await?;
             if contents.get(key).is_none_or(|own| own.create_revision != created) {
                 return Err(Status::unknown("mutex: session is expired"));
@@ -184,7 +184,7 @@ impl Member {
         }
     }
 
-    /// Waits until such a change was made after this revision, or may have been.
+    /// Waits until an event in `range` after the revision `after` satisfies `is_match`, or may have done so.
     pub(crate) async fn wait_for_change(
         &self,
         range: KeyRange,
@@ -198,14 +198,14 @@ impl Member {
                 () = &mut ended => return Err(stopped()),
                 changes = watch.next() => match changes {
                     Ok(changes) if !changes.events.iter().any(&is_such) => {}
-                    // What was compacted may have been it.
+                    // A compacted event may have been a match.
                     _ => return Ok(()),
                 },
             }
         }
     }
 
-    /// Gives the holder's key another value. Returns the revision, or `None` if it holds no more.
+    /// Replaces the value of the holder's key. Returns the revision, or `None` if that key no longer exists.
     pub(crate) async fn replace(
         &self,
         key: &Bytes,
@@ -219,7 +219,7 @@ impl Member {
         Ok(replaced.succeeded.then_some(replaced.revision))
     }
 
-    /// The key of the one whose turn it is, and the store's revision.
+    /// Returns the first key in the queue `name`, and the store's revision.
     pub(crate) async fn holder(
         &self,
         name: &[u8],
@@ -232,13 +232,13 @@ impl Member {
         Ok((found.pairs.first().map(|pair| (**pair).clone()), found.revision))
     }
 
-    /// Waits for the next change in the queue of this name.
+    /// Waits for the next change in the queue `name`.
     pub(crate) async fn queue_changes(&self, name: &[u8], after: Revision) -> Result<(), Status> {
         self.wait_for_change(prefix(name), after, |_| true).await
     }
 }
 
-/// The key is still the one that was created then.
+/// Returns the condition that `key` still has the creation revision `created`.
 pub(crate) fn created_at(key: &Bytes, created: Revision) -> Condition {
     let created = Property::CreateRevision(signed(created.0));
     Condition::new(key.clone(), Relation::Equal, created)

@@ -1,4 +1,4 @@
-//! Begins a new cluster with a snapshot, of this server or of etcd.
+//! The command `restore`: initializes a member of a new cluster from a snapshot of this server or of etcd.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
@@ -13,13 +13,13 @@ use quorate_etcd::{State, snapshot_to_backup};
 use crate::flags::{EngineChoice, Origin, Settings};
 use crate::run::{create_data_directory, remember};
 
-/// Holds the snapshot as a backup of quorate until the log has taken it, so that the state is not in memory twice.
+/// Temporary file with the snapshot in quorate's backup format. Going through a file avoids holding the state in memory twice.
 const BACKUP: &str = "restoring";
 
-/// Fills the data folder of one member of the new cluster.
+/// Creates and fills the data directory of 1 member of the new cluster.
 ///
 /// # Errors
-/// A sentence that says what is wrong with the snapshot or the flags. No folder is left then.
+/// A message that describes the fault in the snapshot or the flags. No new directory is left behind.
 pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
     let data = settings.data.display();
     if settings.data.exists() {
@@ -27,7 +27,7 @@ pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
     }
     create_data_directory(settings).map_err(|error| format!("{data}: {error}"))?;
     if let Err(problem) = fill(file, settings).await {
-        // A member would take what is left for a new folder, and begin without keys.
+        // A member would treat the partial directory as new, and start without keys.
         let _ = fs::remove_dir_all(&settings.data);
         return Err(problem);
     }
@@ -39,7 +39,7 @@ async fn fill(file: &Path, settings: &Settings) -> Result<(), String> {
     let (backup, shown) = (settings.data.join(BACKUP), file.display());
     let of_backup = |error: io::Error| format!("{}: {error}", backup.display());
     let snapshot = File::open(file).map_err(|error| format!("{shown}: {error}"))?;
-    // It holds the hashes of passwords.
+    // The file contains password hashes.
     let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(of_backup)?;
     let notes =
         snapshot_to_backup(snapshot, &mut BufWriter::new(out)).map_err(|error| match error.kind() {

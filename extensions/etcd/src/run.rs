@@ -1,4 +1,4 @@
-//! Runs one member until a signal stops it.
+//! Runs 1 member until a signal stops it.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
@@ -18,17 +18,17 @@ use tokio::time::sleep;
 
 use crate::flags::{EngineChoice, Origin, Settings};
 
-/// The pause before this member announces itself again, if that failed.
+/// Backoff after a failed attempt to publish this member's name and URLs.
 const INTRODUCED_AGAIN: Duration = Duration::from_millis(200);
-/// How often the certificates for other members are read again, so that renewed ones count.
+/// Interval at which the peer certificates are reloaded, so that renewals take effect.
 const RELOADED_EVERY: Duration = Duration::from_secs(10);
-/// The file that says how the member came into being.
+/// The file in the data directory that stores the member's [`Origin`].
 const ORIGIN: &str = "origin.json";
 
-/// Runs one member until a signal asks it to stop.
+/// Runs 1 member until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// A sentence that says why it cannot run, or no longer runs.
+/// A message that says why the member could not start, or why it stopped.
 pub async fn run(settings: Settings) -> Result<(), String> {
     let name = settings.told.name.clone();
     let sentence = |error: &dyn Display| format!("member {name}: {error}");
@@ -66,7 +66,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
             let accepting = async move { server.accept_for(listener, offer, tls).await };
             ports.spawn(node.supervise("its client listener", accepting));
         };
-        // Probes and dashboards are answered without a majority, too.
+        // Metrics ports open first, so that probes and dashboards work without a majority.
         let (probed, asked): (Vec<_>, Vec<_>) =
             listeners.into_iter().partition(|(_, offer, _)| *offer == Offer::Metrics);
         probed.into_iter().for_each(&mut open);
@@ -89,17 +89,17 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| sentence(&error))?;
     let mut serve = pin!(serve);
     tokio::select! {
-        // It ends only with the node.
+        // `serve` ends only when the node stops.
         () = &mut serve => return Err(sentence(&node.status().stopped.unwrap_or_default())),
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    // Clients are served until they have their answers.
+    // Keep serving until the clients have received their pending responses.
     join(node.shutdown(), serve).await;
     Ok(())
 }
 
-/// The certificates of the members, which name their hosts, as etcd's do.
+/// Loads the peer certificates. As in etcd, they must name the members' hosts.
 fn peer_tls(settings: &Settings) -> Result<Option<quorate::Tls>, TransportError> {
     let Some(files) = &settings.peer_tls else { return Ok(None) };
     Ok(Some(quorate::Tls::from_files(&files.certificate, &files.key, &files.authority)?.naming_hosts()))
@@ -116,7 +116,8 @@ async fn reload(tls: quorate::Tls) {
     }
 }
 
-/// The secret of the members. Without one or TLS, any host that reaches their port can pose as a member, and needs neither a user nor a certificate.
+/// Loads the members' shared secret. Without a secret or TLS, any host that reaches the peer port can pose as a member and bypass
+/// authentication. That causes a warning, or an error if clients need certificates.
 fn peer_secret(settings: &Settings, listens_at: SocketAddr) -> Result<Option<Secret>, String> {
     if let Some(file) = &settings.peer_secret {
         return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
@@ -138,13 +139,13 @@ async fn listen(address: &str) -> Result<TcpListener, String> {
     bound.map_err(|error| format!("cannot serve clients at {address}: {error}"))
 }
 
-/// Where to listen. A name may resolve to several addresses; clients that are given the name try that of IPv4.
+/// Resolves a listen address. Prefers IPv4, because clients that are given the name try its IPv4 address.
 async fn place(address: &str) -> Result<SocketAddr, String> {
     let found = lookup_host(address).await.map_err(|error| format!("cannot find {address}: {error}"))?;
     found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{address} has no address"))
 }
 
-/// What the flags of this member's first start said. The flags about it count only then, as in etcd.
+/// Loads the [`Origin`] that the first start saved, or saves it now. As in etcd, the `--initial-*` flags apply only to the first start.
 fn remembered(settings: &Settings) -> Result<Origin, String> {
     let (data, file) = (&settings.data, settings.data.join(ORIGIN));
     let problem = |error: &dyn Display| format!("{}: {error}", file.display());
@@ -155,7 +156,7 @@ fn remembered(settings: &Settings) -> Result<Origin, String> {
         ));
     }
     match fs::read(&file) {
-        // A start that was cut short left nothing else.
+        // An empty file is all that an interrupted first start leaves behind.
         Ok(text) if !text.is_empty() => serde_json::from_slice(&text).map_err(|error| problem(&error)),
         _ => {
             remember(settings)?;
@@ -164,10 +165,10 @@ fn remembered(settings: &Settings) -> Result<Origin, String> {
     }
 }
 
-/// Writes down how this member came into being.
+/// Saves the member's [`Origin`] in its data directory.
 ///
 /// # Errors
-/// If the folder cannot be written.
+/// If the directory cannot be written.
 pub fn remember(settings: &Settings) -> Result<(), String> {
     let problem = |error: &dyn Display| format!("{}: {error}", settings.data.display());
     let text = serde_json::to_vec_pretty(&settings.origin).map_err(|error| problem(&error))?;

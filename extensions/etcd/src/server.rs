@@ -1,4 +1,4 @@
-//! [`Server`]: accepts clients, over gRPC and plain HTTP on one port.
+//! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same port.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -47,37 +47,37 @@ use crate::wire::maintenance_server::MaintenanceServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
-/// The pause after a client could not be accepted, for example because too many files are open.
+/// Backoff after a failed `accept`, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A client that is silent for so long is asked whether it is there, and has so long to answer.
+/// Idle time before an HTTP/2 keep-alive ping, and also the timeout for its acknowledgement.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long a client may take to agree on the encryption.
+/// Timeout of the TLS handshake.
 const GREETING_MAX: Duration = Duration::from_secs(10);
-/// How long clients have, once the node has stopped, to receive what they were answered.
+/// Time that clients have to receive pending responses after the node has stopped.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// How often the leader looks after new members.
+/// Interval at which the leader checks for learners to promote.
 const TICK: Duration = Duration::from_millis(500);
-/// Where a client shows its token.
+/// The metadata key that carries a client's token.
 const TOKEN: &str = "token";
 
-/// Serves the clients of one member.
+/// An etcd-compatible server for the clients of 1 member.
 #[derive(Clone)]
 pub struct Server {
     member: Member,
     connections_max: usize,
 }
 
-/// What a port offers.
+/// The services that a port exposes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Offer {
-    /// All there is.
+    /// The gRPC services and the HTTP endpoints.
     Everything,
-    /// Health, version and metrics, for probes.
+    /// Only the HTTP endpoints: health, version and metrics.
     Metrics,
 }
 
 impl Server {
-    /// A server for this node, and the watches of the state that it was given.
+    /// Creates a server for `node`. `watches` must come from [`State::watches`] of the node's state.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -85,7 +85,7 @@ impl Server {
         Self::start(node, watches, &ServerConfig::default())
     }
 
-    /// Like [`new`](Self::new), with options.
+    /// Creates a server for `node` with the options in `config`. `watches` must come from [`State::watches`] of the node's state.
     ///
     /// # Errors
     /// [`OptionError`] names an option that is outside of its range.
@@ -109,26 +109,26 @@ impl Server {
         Self { member, connections_max: config.connections_max }
     }
 
-    /// Tells the other members, and clients that ask for them, who this one is. Returns once the cluster works.
+    /// Publishes this member's name and URLs for `MemberList`. Succeeds only if the cluster is available.
     ///
     /// # Errors
-    /// If there was no majority in time. Then try again.
+    /// If no majority responded in time. The call can be retried.
     pub async fn introduce(&self, told: Announcement) -> Result<(), Status> {
         self.member.introduce(told).await
     }
 
-    /// Keeps only so much history from now on. Tell all members the same.
+    /// Starts automatic compaction. All members should be given the same `retention`.
     pub fn retain(&self, retention: Retention) {
         let compaction = compact(self.member.clone(), retention);
         tokio::spawn(self.member.node().supervise("automatic compaction", compaction));
     }
 
-    /// Accepts clients until the node stops. Dropping the future ends their connections.
+    /// Accepts clients until the node stops. Dropping the future closes their connections.
     pub async fn accept(&self, listener: TcpListener) {
         self.accept_for(listener, Offer::Everything, None).await;
     }
 
-    /// Like [`accept`](Self::accept), for a port that is encrypted or offers less.
+    /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some services.
     pub async fn accept_for(&self, listener: TcpListener, offer: Offer, tls: Option<Tls>) {
         let mut stopped = pin!(stopped(self.member.standing()));
         let mut clients = JoinSet::new();
@@ -149,7 +149,7 @@ impl Server {
     }
 }
 
-/// Gives new members their vote, once they have caught up.
+/// Periodically promotes the learners that were added as voters, until the node stops.
 async fn welcome(member: Member) {
     while member.status().borrow().stopped.is_none() {
         sleep(TICK).await;
@@ -158,7 +158,7 @@ async fn welcome(member: Member) {
 }
 
 async fn greet(stream: TcpStream, member: Member, offer: Offer, tls: Option<Tls>) {
-    // Answers are small, and clients wait for each.
+    // Responses are small, and clients wait for each.
     let _ = stream.set_nodelay(true);
     let Some(tls) = tls else { return serve(stream, member, offer, None).await };
     match timeout(GREETING_MAX, tls.acceptor().accept(stream)).await {
@@ -171,7 +171,7 @@ async fn greet(stream: TcpStream, member: Member, offer: Offer, tls: Option<Tls>
     }
 }
 
-/// Serves one connection until the client leaves or the node stops. `user` is the one whom its certificate names.
+/// Serves 1 connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
 async fn serve<I>(stream: I, member: Member, offer: Offer, user: Option<Arc<str>>)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -257,7 +257,7 @@ async fn answer(
     };
     let code = code_of(answer.headers());
     member.tally().count(uri.path(), code);
-    // The generated services don't name a method that they lack.
+    // The generated services do not name the unknown method.
     if code == Code::Unimplemented && !answer.headers().contains_key("grpc-message") {
         let sentence = format!("unknown method {method} for service {service}");
         return Ok(Status::unimplemented(sentence).into_http());

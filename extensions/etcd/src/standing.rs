@@ -1,4 +1,4 @@
-//! [`Availability`]: whether a member can serve. Streams that last end by it.
+//! [`Availability`]: whether a member can serve requests. Long-lived streams watch it to know when to end.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use quorate::Status;
 use tokio::sync::watch::{Receiver, Sender, channel};
 use tokio::time::timeout;
 
-/// Whether a member can serve. It changes seldom, unlike a node's status, so that thousands of streams can follow it.
+/// Whether a member can serve requests. Unlike the node's status it rarely changes, so thousands of streams can watch it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Availability {
-    /// It has a leader, or misses one only briefly.
+    /// The member has a leader, or has lacked a leader only briefly.
     Led,
     Leaderless,
     Stopped,
 }
 
-/// Derives the standing from the node's status, as long as the node runs. It may be without a leader for so long.
+/// Spawns a task that derives the availability from the node's status. The member is `Leaderless` after `leaderless_max` without a leader.
 pub(crate) fn of(status: Receiver<Status>, leaderless_max: Duration) -> Receiver<Availability> {
     let (sender, receiver) = channel(Availability::Led);
     tokio::spawn(follow(status, sender, leaderless_max));
@@ -24,7 +24,7 @@ pub(crate) fn of(status: Receiver<Status>, leaderless_max: Duration) -> Receiver
 
 /// Waits until the node has stopped.
 pub(crate) async fn stopped(mut standing: Receiver<Availability>) {
-    // Dropped at once: it would lock the standing.
+    // Drop the guard at once, because it locks the channel.
     let _ = standing.wait_for(|standing| *standing == Availability::Stopped).await;
 }
 
@@ -38,7 +38,7 @@ async fn follow(mut status: Receiver<Status>, standing: Sender<Availability>, le
             Ok(false) => break,
             Err(_) => publish(Availability::Leaderless),
         };
-        // Nothing can be missed: either state is looked at again.
+        // No change is missed, because `wait_for` checks the current value first.
         if status.wait_for(|status| status.stopped.is_some() || !has_leader(status)).await.is_err() {
             break;
         }
@@ -46,7 +46,7 @@ async fn follow(mut status: Receiver<Status>, standing: Sender<Availability>, le
     publish(Availability::Stopped);
 }
 
-/// Whether the member has a leader; without leaders, whether it reaches a majority.
+/// Returns true if the member has a leader or, with a leaderless engine, reaches a majority.
 pub(crate) fn has_leader(status: &Status) -> bool {
     status.why_no_leader().is_none()
 }

@@ -1,4 +1,4 @@
-//! [`State`]: what the members replicate: the store, who may use it, and what each member tells of itself.
+//! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the members' names and URLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -14,24 +14,23 @@ use tokio::sync::watch;
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
 use crate::busy_poll::Applied;
 
-/// How a snapshot begins. Behind it: what the members tell, behind its length (u32, little-endian), and the store's own snapshot.
+/// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32, little-endian), and the store's snapshot.
 const MAGIC: &[u8; 8] = b"QRETCD01";
-/// How one with accounts begins. They come next, behind their length, and then the same. As long as there are none, members of the version
-/// before can read each snapshot.
+/// Magic of a snapshot with accounts. It is followed by the length-prefixed accounts, and then by the same parts as [`MAGIC`].
+/// It is used only if there are accounts, so that members of the previous version can read all other snapshots.
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
-/// How one with alarms begins. They come next, behind their length, and then one of the other two forms.
+/// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by either of the other 2 formats.
 const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
-/// What the members tell takes less than this.
+/// Maximum encoded size of the members' announcements.
 const MEMBERS_BYTES_MAX: u32 = 16 << 20;
-/// The version of the state machine that knows accounts.
+/// The state machine version that added accounts.
 const ACCOUNTS: u32 = 1;
-/// The one that knows alarms, too, and counts leases by monotonic clocks.
+/// The state machine version that added alarms, and lease time measured by monotonic clocks.
 const ALARMS: u32 = 2;
-/// The version that can replace the key that signs tokens.
+/// The state machine version that added the replacement of the token signing key.
 const KEY_REPLACEMENT: u32 = 3;
 
-/// The replicated state: a store with etcd's semantics, who may use it, and what each member tells of itself. A [`StateMachine`] of
-/// quorate.
+/// The replicated [`StateMachine`]: a store with etcd's semantics, the users and roles, the alarms, and each member's name and URLs.
 #[derive(Clone, Default, Debug)]
 pub struct State {
     pub(crate) store: Store,
@@ -40,11 +39,11 @@ pub struct State {
     pub(crate) alarms: Alarms,
     /// The version that the members have agreed on. The node sets it again after each restore.
     version: u32,
-    /// Not replicated.
+    /// Local to this member, not replicated.
     published: Arc<Published>,
 }
 
-/// What a server has to know before it reads the state.
+/// Copies of the values that a server needs without a read of the state machine.
 #[derive(Default, Debug)]
 struct Published {
     accounts: watch::Sender<Arc<Accounts>>,
@@ -52,7 +51,7 @@ struct Published {
     applied: Arc<Applied>,
 }
 
-/// What a [`Server`](crate::Server) follows of the state that it serves.
+/// The change feeds of a [`State`] that a [`Server`](crate::Server) subscribes to: key events, accounts and log time.
 #[derive(Clone, Debug)]
 pub struct Feeds {
     pub(crate) watches: Watches,
@@ -60,7 +59,7 @@ pub struct Feeds {
 }
 
 impl Feeds {
-    /// The accounts, whenever they change. A change is seen before any event that comes after it.
+    /// Subscribes to the accounts. A change is visible before any key event that follows it in the log.
     pub(crate) fn accounts(&self) -> watch::Receiver<Arc<Accounts>> {
         self.published.accounts.subscribe()
     }
@@ -73,7 +72,7 @@ impl Feeds {
         self.published.applied.clone()
     }
 
-    /// The time of the last command.
+    /// Returns the log time of the last applied command.
     pub(crate) fn log_time(&self) -> LogTime {
         LogTime(self.published.log_time_ms.load(Ordering::Relaxed))
     }
@@ -82,55 +81,55 @@ impl Feeds {
 type Members = BTreeMap<NodeId, Announcement>;
 type Alarms = BTreeSet<Alarm>;
 
-/// An alarm that somebody has raised. It is listed until it is disarmed, and has no other effect.
+/// An alarm that a client has raised. It is listed until it is disarmed, and has no other effect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The id of the member that it concerns; 0 for all.
+    /// The ID of the affected member, or 0 for all members.
     pub member: u64,
-    /// The number of its [`AlarmType`](crate::wire::AlarmType).
+    /// The numeric value of its [`AlarmType`](crate::wire::AlarmType).
     pub kind: i32,
 }
 
-/// What a member tells of itself, for `member list`.
+/// The name and URLs that a member publishes for `member list`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Its name, for people.
+    /// The member's human-readable name.
     pub name: String,
-    /// Where the other members reach it.
+    /// The URLs for other members.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// The URLs for clients.
     pub client_urls: Vec<String>,
-    /// It was added as a voter, and gets its vote once it has caught up.
+    /// Whether the member was added as a voter, and so is promoted once it has caught up.
     pub awaits_vote: bool,
 }
 
-/// What changes the state. Commands stay in logs: new ones are added at the end.
+/// A command for [`State`]. Commands are stored in logs, so new variants must be added at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// For the store, from a caller without an account.
+    /// A store command from an anonymous caller.
     Store(coordination::Command),
-    /// A member tells this of itself; without anything it has left.
+    /// Sets a member's announcement. `None` deletes it, after the member was removed.
     Announce(NodeId, Option<Announcement>),
-    /// For the store, from this caller.
+    /// A store command from this caller.
     As(Caller, coordination::Command),
-    /// This caller changes the accounts.
+    /// An account change from this caller.
     Account(Caller, AccountChange),
     /// Raises an alarm.
     Raise(Alarm),
-    /// Ends one.
+    /// Disarms an alarm.
     Disarm(Alarm),
 }
 
-/// The answer to a [`Command`].
+/// The response to a [`Command`].
 pub type Answer = Result<Done, Refusal>;
 
-/// Why a command changed nothing.
+/// The reason why a command was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The store cannot do it.
+    /// The store rejected the command.
     Store(coordination::Refusal),
-    /// The caller may not do it, or an account cannot be changed so.
+    /// The caller is not authorized, or the account change is invalid.
     Account(AccountRefusal),
 }
 
@@ -141,19 +140,19 @@ impl From<coordination::Command> for Command {
 }
 
 impl State {
-    /// What a server follows. Take it before a node takes the state.
+    /// Returns the feeds for a [`Server`](crate::Server). Call this before the state is moved into a node.
     pub fn watches(&self) -> Feeds {
         Feeds { watches: self.store.watches(), published: self.published.clone() }
     }
 
-    /// Whether all members can apply [`AccountChange::ReplaceKey`].
+    /// Returns true if all members can apply [`AccountChange::ReplaceKey`].
     pub(crate) const fn can_replace_key(&self) -> bool {
         self.version >= KEY_REPLACEMENT
     }
 
     fn carry_out(&mut self, at: ApplyContext, caller: &Caller, command: coordination::Command) -> Answer {
         if let Err(refusal) = self.accounts.check(caller, &command, &self.store) {
-            // Leases end all the same.
+            // A rejected command still advances time, so that leases expire.
             let _ = self.store.apply(at, coordination::Command::Tick);
             return Err(Refusal::Account(refusal));
         }
@@ -244,7 +243,7 @@ impl StateMachine for State {
 
     fn digest(&self) -> Option<u64> {
         let digest = |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
-        // Members that know no accounts have the same digest as long as there are none.
+        // Without accounts, the digest equals that of members whose version does not support accounts.
         let accounts = if self.accounts.is_untouched() { 0 } else { digest(encoded(&*self.accounts)) };
         let alarms = if self.alarms.is_empty() { 0 } else { digest(encoded(&self.alarms)) };
         let parts = digest(encoded(&self.members)).wrapping_add(accounts << 32).wrapping_add(alarms << 16);
@@ -252,7 +251,7 @@ impl StateMachine for State {
     }
 }
 
-/// The state at one moment; shares its content with the living one.
+/// A point-in-time snapshot of a [`State`]. It shares its data with the live state.
 #[derive(Clone, Debug)]
 pub struct StateSnapshot {
     store: StoreSnapshot,
@@ -290,7 +289,7 @@ fn write_part(part: &impl Payload, out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&part)
 }
 
-/// What comes before the store.
+/// Reads the parts of a snapshot that precede the store.
 fn read_beginning(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failure> {
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic)?;
@@ -315,7 +314,7 @@ fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failu
     if length > bytes_max {
         return Err(Failure(format!("a part of the snapshot would take {length} bytes")));
     }
-    // Memory is taken for what there is, and not for what the length promises.
+    // Allocate for the bytes that arrive, not for the untrusted length.
     let mut part = Vec::new();
     from.take(length.into()).read_to_end(&mut part)?;
     if part.len() < length as usize {

@@ -1,4 +1,4 @@
-//! Refusals with etcd's codes and texts. Clients compare the texts letter by letter, and try again by the code.
+//! Errors with etcd's gRPC codes and texts. Clients compare the texts exactly, and decide by the code whether to retry.
 
 use coordination::Refusal;
 use quorate::Error;
@@ -16,12 +16,12 @@ pub(crate) const AUTH_FAILED: &str = "etcdserver: authentication failed, invalid
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const TOO_LARGE: &str = "etcdserver: request is too large";
 
-/// The largest request that changes something, in bytes.
+/// Maximum size of a write request, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
-/// The largest message that is read: what fits into a request, and some room around it.
+/// Maximum size of a decoded message: the largest request plus some overhead.
 pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
-/// Why a command changed nothing.
+/// Converts the rejection of a command.
 pub(crate) fn of_answer(refusal: &state::Refusal) -> Status {
     match refusal {
         state::Refusal::Store(refusal) => of_refusal(refusal),
@@ -29,7 +29,7 @@ pub(crate) fn of_answer(refusal: &state::Refusal) -> Status {
     }
 }
 
-/// Why a caller may not do something, or an account cannot be changed.
+/// Converts a failed authorization or a rejected account change.
 pub(crate) fn of_account(refusal: AccountRefusal) -> Status {
     let (code, text) = match refusal {
         AccountRefusal::NoName => (Code::InvalidArgument, "user name is empty"),
@@ -54,12 +54,12 @@ pub(crate) fn of_account(refusal: AccountRefusal) -> Status {
     Status::new(code, format!("etcdserver: {text}"))
 }
 
-/// A refusal as etcd gives it for the reason that a watch was cancelled.
+/// Formats a status as etcd does in the `cancel_reason` of a watch response.
 pub(crate) fn in_words(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
-/// Why the store refused.
+/// Converts a rejection by the store.
 pub(crate) fn of_refusal(refusal: &Refusal) -> Status {
     let (code, text) = match refusal {
         Refusal::Compacted { .. } => (Code::OutOfRange, COMPACTED),
@@ -73,13 +73,13 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> Status {
         Refusal::EmptyKey => (Code::InvalidArgument, NO_KEY),
         Refusal::ChangedTwice => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
         Refusal::TooLong { .. } => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
-        // etcd has no such refusals.
+        // etcd has no equivalent errors.
         other => return Status::invalid_argument(format!("etcdserver: {other}")),
     };
     Status::new(code, text)
 }
 
-/// Why a node did not answer. `Unavailable` lets clients try reads again elsewhere; it does not say that a write did not happen.
+/// Converts an error of the node. `Unavailable` lets clients retry reads elsewhere; it does not imply that a write was not applied.
 pub(crate) fn of_error(error: &Error) -> Status {
     match error {
         Error::NoLeader { .. } => no_leader(),
@@ -92,7 +92,7 @@ pub(crate) fn of_error(error: &Error) -> Status {
     }
 }
 
-/// A client that sends this as `true` wants no answer from a member without a leader.
+/// Metadata key that a client sets to `true` to be rejected by a member without a leader.
 pub(crate) const NEEDS_LEADER: &str = "hasleader";
 
 pub(crate) fn no_leader() -> Status {
@@ -107,7 +107,7 @@ pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
-/// Refuses a change that is too large, before it reaches the log.
+/// Rejects an oversized write before it reaches the log.
 pub(crate) fn check_size(request: &impl prost::Message) -> Result<(), Status> {
     if request.encoded_len() > REQUEST_BYTES_MAX {
         return Err(Status::invalid_argument(TOO_LARGE));

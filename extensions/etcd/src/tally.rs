@@ -1,4 +1,4 @@
-//! [`Tally`]: how many calls of each method were answered, and how.
+//! [`GrpcMetrics`]: counts the handled calls by method and status code.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,20 +7,20 @@ use std::sync::{Mutex, PoisonError};
 use hyper::HeaderMap;
 use tonic::{Code, Status};
 
-/// The methods that answer with a stream. How that ends is not known when it begins.
+/// The streaming methods. They are not reported, because their final status is unknown when the call is counted.
 const STREAMS: [&str; 5] = ["RangeStream", "Watch", "LeaseKeepAlive", "Snapshot", "Observe"];
 
-/// The calls by their paths, and by the codes of their answers.
+/// The number of calls, by request path and status code.
 #[derive(Default)]
 pub(crate) struct Tally(Mutex<BTreeMap<String, BTreeMap<i32, u64>>>);
 
-/// The code of an answer that begins with these headers. A success tells its code only at its end.
+/// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
 pub(crate) fn code_of(headers: &HeaderMap) -> Code {
     headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }
 
 impl Tally {
-    /// Counts no method that is missing: clients can make up any number of those.
+    /// Counts a call. Ignores unknown methods, because clients could create unlimited label values with them.
     pub(crate) fn count(&self, path: &str, code: Code) {
         if code == Code::Unimplemented {
             return;
@@ -32,7 +32,7 @@ impl Tally {
         }
     }
 
-    /// As etcd's metrics have it.
+    /// Appends etcd's metric `grpc_server_handled_total` in Prometheus' text format.
     pub(crate) fn show(&self, all: &mut String) {
         all.push_str("# TYPE grpc_server_handled_total counter\n");
         for (path, codes) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {

@@ -1,4 +1,4 @@
-//! [`Threads`]: where work is done that would hold up the node's task.
+//! [`BlockingPool`]: runs CPU-heavy jobs that would block the node's task.
 
 use std::sync::Arc;
 use std::thread::available_parallelism;
@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// Threads for one kind of work: half as many as there are processors, so that clients that ask for it leave the others theirs.
+/// Limits 1 kind of blocking job to half of the processors, so that such requests cannot starve all others.
 pub(crate) struct Threads(Arc<Semaphore>);
 
 impl Default for Threads {
@@ -18,7 +18,7 @@ impl Default for Threads {
 }
 
 impl Threads {
-    /// Does the work once its turn has come. The turn lasts until the work is done, also if the client leaves meanwhile.
+    /// Waits for a permit and runs `work` on a blocking thread. The permit is held until `work` returns, even if this future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,4 @@
-//! Lets time pass while nothing else happens, so that leases and tokens end.
+//! Background tasks that advance time in an idle cluster, so that leases and tokens expire.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::member::{LOCAL, Member};
 
-/// Tokens end later by a tenth of their lifetime, and by so much at most.
+/// Maximum interval between ticks for token expiry. A token expires late by at most this duration, or 1/10 of its lifetime if that is less.
 const TOKENS_EVERY: Duration = Duration::from_secs(30);
 
-/// Measures time for leases, as long as the node runs. The leader does it for all, and another member if it does not.
+/// Proposes the elapsed time for leases until the node stops. The leader does this, and another member takes over if the leader does not.
 pub(crate) async fn keep_time_of_leases(member: Member) {
     let (node, mut ticker, start) = (member.node(), Ticker::default(), Instant::now());
     while member.status().borrow().stopped.is_none() {
@@ -20,18 +20,18 @@ pub(crate) async fn keep_time_of_leases(member: Member) {
             sleep(Ticker::EVERY).await;
             continue;
         };
-        // Members of an earlier version count log time. After other failures there is no leader, and then no time shall pass.
+        // Members of an earlier version use log time and need a tick. After other errors there is no leader, and lease time must not advance.
         if let Err(Error::Refused { .. }) = node.propose(elapsed.into()).await {
             let _ = node.propose(Command::Tick.into()).await;
         }
     }
 }
 
-/// Moves the log's time, by which tokens end, as long as the node runs.
+/// Advances the log time, by which tokens expire, until the node stops.
 pub(crate) async fn keep_time_of_tokens(member: Member) {
     let (mut last, every) = (Instant::now(), TOKENS_EVERY.min(member.token_lifetime() / 10));
     while member.status().borrow().stopped.is_none() {
-        // Briefly: this task holds the node.
+        // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;
         if last.elapsed() >= every && leads(&member) && member.accounts().is_enabled() {
             last = Instant::now();
@@ -40,7 +40,7 @@ pub(crate) async fn keep_time_of_tokens(member: Member) {
     }
 }
 
-/// Without leaders, all members do.
+/// Returns true if this member is the leader, or if no leader is known, as with a leaderless engine.
 fn leads(member: &Member) -> bool {
     member.node().known_leader().is_none_or(|leader| leader == member.node().id())
 }

@@ -1,4 +1,4 @@
-//! [`Tls`]: certificates of the port for clients.
+//! [`Tls`]: TLS for the client ports.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection};
 
 use crate::common_name::common_name;
 
-/// The protocols that clients may choose: gRPC needs the first.
+/// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// Encrypts the port for clients. The files are read again for each client, so that renewed certificates count at once. TLS 1.3 only.
+/// TLS 1.3 for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Shared>,
@@ -25,17 +25,17 @@ pub struct Tls {
 struct Shared {
     certificate: PathBuf,
     key: PathBuf,
-    /// The authority that signs the certificates of clients. Without, clients need none.
+    /// The authority that signs client certificates. If `None`, clients need no certificate.
     authority: Option<PathBuf>,
-    /// What was in the files when they could be read last.
+    /// The configuration from the last successful read of the files.
     config: Mutex<Arc<ServerConfig>>,
 }
 
 impl Tls {
-    /// Reads the member's certificate and private key, and the authority that signs those of clients, if they need one.
+    /// Reads the member's certificate and private key. If `authority` is given, clients need a certificate that it has signed.
     ///
     /// # Errors
-    /// If a file cannot be read or has the wrong content.
+    /// If a file cannot be read or has invalid content.
     pub fn from_files(
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
@@ -47,18 +47,18 @@ impl Tls {
         Ok(Self { shared, names_users: false })
     }
 
-    /// A client without a token is the user whom its certificate names: by its common name.
+    /// Authenticates a client without a token as the user in its certificate's common name.
     #[must_use]
     pub fn name_users(self) -> Self {
         Self { names_users: true, ..self }
     }
 
-    /// The user whom the client's certificate names.
+    /// Returns the user named in the client certificate, if [`name_users`](Self::name_users) is on.
     pub(crate) fn user(&self, connection: &ServerConnection) -> Option<String> {
         common_name(connection.peer_certificates().filter(|_| self.names_users)?.first()?)
     }
 
-    /// For the next client. Files that are just being replaced may not fit together for a moment; then those before them count.
+    /// Returns the acceptor for the next connection. Files that are being replaced may not match briefly; the previous configuration is then used.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         let Shared { certificate, key, authority, config } = &*self.shared;
         let mut config = config.lock().unwrap_or_else(PoisonError::into_inner);

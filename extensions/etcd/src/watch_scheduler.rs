@@ -1,7 +1,7 @@
-//! [`WatchScheduler`]: streams with new events take turns with the member's other work.
+//! [`WatchScheduler`]: wakes watch streams in small batches, so that they do not starve other requests.
 //!
-//! One change may concern thousands of streams. If all were woken at once, every request would wait until each had sent a message with a
-//! few events. So a few are woken in each turn of the runtime. Requests go on in between, and streams at the back send more events at once.
+//! 1 write may concern thousands of streams. If all were woken at once, every request would wait until each stream had sent a small
+//! message. The scheduler therefore yields after each batch. Requests run in between, and later streams send more events per message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,16 +11,16 @@ use futures::task::AtomicWaker;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::yield_now;
 
-/// A turn ends once the streams of so many watchers are woken. Their messages take about a millisecond.
+/// Number of watchers after which a batch ends. Sending their messages takes about 1 ms.
 const WATCHERS_PER_TURN: usize = 32;
 
-/// The queue of streams with new events. Each is in it once at most.
+/// The queue of streams with new events. Each stream is queued at most once.
 pub(crate) struct WatchScheduler(UnboundedSender<Arc<QueuedStream>>);
 
-/// Wakes one stream when it is its turn.
+/// A waker for 1 stream that goes through the scheduler's queue.
 pub(crate) struct ScheduledWaker {
     stream: Arc<QueuedStream>,
-    /// The same, as a source of events takes it.
+    /// `stream` as a [`Waker`], to be passed to event sources.
     waker: Waker,
 }
 
@@ -32,7 +32,7 @@ struct QueuedStream {
 }
 
 impl WatchScheduler {
-    /// The queue, and the task that wakes its streams. That ends with the queue and its last stream.
+    /// Returns the scheduler and the task that wakes the queued streams. The task ends once the scheduler and all streams are dropped.
     pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
         let (queue, mut queued) = unbounded_channel::<Arc<QueuedStream>>();
         let wake_in_turns = async move {
@@ -49,7 +49,7 @@ impl WatchScheduler {
         (Self(queue), wake_in_turns)
     }
 
-    /// For one more stream.
+    /// Registers a stream and returns its waker.
     pub(crate) fn join(&self) -> ScheduledWaker {
         let (task, is_queued, watchers) = Default::default();
         let stream = Arc::new(QueuedStream { task, is_queued, watchers, queue: self.0.clone() });
@@ -58,7 +58,7 @@ impl WatchScheduler {
 }
 
 impl ScheduledWaker {
-    /// A context that wakes this task when it is the turn of its stream, which has so many watchers.
+    /// Returns a context whose waker queues the stream. The scheduler later wakes `task`, and counts `watchers` against the batch.
     pub(crate) fn context(&self, task: &Context<'_>, watchers: usize) -> Context<'_> {
         self.stream.watchers.store(watchers, Ordering::Relaxed);
         self.stream.task.register(task.waker());
@@ -67,7 +67,7 @@ impl ScheduledWaker {
 }
 
 impl QueuedStream {
-    /// Wakes the stream, and returns for how many watchers it counts.
+    /// Wakes the stream's task, and returns the number of watchers to count against the batch.
     fn take_turn(&self) -> usize {
         self.is_queued.store(false, Ordering::SeqCst);
         self.task.wake();
@@ -82,7 +82,7 @@ impl Wake for QueuedStream {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::SeqCst) {
-            // The queue's task is gone only with its runtime.
+            // Fails only if the runtime is shutting down.
             let _ = self.queue.send(self.clone());
         }
     }
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts how often it is woken.
+    /// A waker that counts its wake-ups.
     #[derive(Default)]
     struct Task(AtomicUsize);
 

@@ -1,4 +1,4 @@
-//! The messages and services of etcd's interface, generated from `proto`.
+//! The messages and services of etcd's gRPC API, generated from the files in `proto`.
 
 #![allow(
     missing_docs,
@@ -12,12 +12,12 @@
 
 pub use etcdserverpb::*;
 
-/// Keys, watches, leases, members.
+/// The KV, Watch, Lease, Cluster, Maintenance and Auth APIs.
 pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
 }
 
-/// Nothing of a message with a password or a token gets into a log.
+/// Implements a redacted `Debug` for messages that contain a password or a token.
 macro_rules! hide {
     ($($message:ident)*) => {
         $(impl std::fmt::Debug for $message {
@@ -29,17 +29,17 @@ macro_rules! hide {
 }
 hide!(AuthenticateRequest AuthenticateResponse AuthUserAddRequest AuthUserChangePasswordRequest);
 
-/// Locks.
+/// The Lock API.
 pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
 }
 
-/// Elections.
+/// The Election API.
 pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// gRPC's own health check.
+/// The standard gRPC health API.
 pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }

@@ -27,36 +27,36 @@ options! {
     /// ```
     #[derive(Clone, Debug)]
     pub struct StatusPageConfig {
-        /// The most connections. A further one closes the oldest, so that idle visitors keep no health check out.
+        /// The maximum number of connections. A further connection closes the oldest, so that idle clients cannot block health checks.
         connections_max: usize = [256] in [1 ..],
-        /// The most bytes of a request.
+        /// The maximum size of a request, in bytes.
         request_bytes_max: usize = [16 KiB] in [8 KiB ..= 1 MiB],
-        /// The timeout of a connection, from accepting it to the end of its answer. Each request has a connection of its own.
+        /// The timeout of a connection, from `accept` to the end of the response. Each request uses its own connection.
         connection_max: Duration = [10 s] in [100 ms ..= 10 min],
-        /// The timeout of the read that tells whether the node is ready. Must be less than `connection_max`.
+        /// The timeout of the linearizable read that checks readiness. Must be less than `connection_max`.
         ready_max: Duration = [1 s] in [10 ms ..= 1 min],
-        /// How often an open page asks for the status.
+        /// The interval at which the page in a browser polls the status.
         refresh_every: Duration = [1 s] in [100 ms ..= 1 h],
-        /// The names by which the page may be called, without a port, besides IP addresses and `localhost`.
+        /// The allowed host names, without a port. IP addresses and `localhost` are always allowed.
         hosts: Vec<String> = [Vec::new()] in [any],
-        /// What readers must know, except for those of `/health` and `/ready`, who then learn no causes. Browsers ask for it; programs give
-        /// it with Basic authentication and any user name, or as a Bearer token.
+        /// The password for all paths. Without it, `/health` and `/ready` still respond, but omit the cause of a failure. Browsers prompt for
+        /// the password; programs send it by Basic authentication with any user name, or as a Bearer token.
         password: Option<PagePassword> = [None] in [any],
-        /// Encrypts the page's connections: it is then at `https://`, and nothing else is answered. Without it, the password travels readably.
+        /// TLS for the page, which is then served only over `https://`. Without TLS, the password is sent in plain text.
         tls: Option<PageTls> = [None] in [any],
-        /// Where the pages of the other members are, such as `http://10.0.0.2:8080/`: this page links them.
+        /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
-        /// How an operator gives an admin request, such as `kv admin`. The page then suggests `kv admin remove 3` where it would suggest
-        /// the call `node.remove(3)`. The words are those of kv: `remove ID`, `address ID ADDRESS`.
+        /// The service's admin command, such as `kv admin`. The page then suggests `kv admin remove 3` instead of the call `node.remove(3)`.
+        /// The command must support the subcommands `remove ID` and `address ID ADDRESS`.
         admin_command: Option<String> = [None] in [any],
-        /// What `/metrics` shows besides the node's status: the text of the service's own exporter.
+        /// The output of the service's own exporter, which `/metrics` serves in addition to the node's status.
         metrics: Option<MetricsText> = [None] in [any],
     }
     fits Self::fit;
 }
 
 impl StatusPageConfig {
-    /// Opens a status page of a node. Port 0 lets the system choose one.
+    /// Opens a status page for `node`. With port 0, the system chooses the port.
     ///
     /// # Errors
     /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its
@@ -88,7 +88,7 @@ impl StatusPageConfig {
     }
 }
 
-/// Renders metrics in Prometheus' text format. Made of a function:
+/// A function that renders the service's metrics in Prometheus' text format.
 ///
 /// ```
 /// # use quorate_status_page::{MetricsText, StatusPageConfig};
@@ -102,7 +102,7 @@ impl StatusPageConfig {
 pub struct MetricsText(Arc<dyn Fn() -> String + Send + Sync>);
 
 impl MetricsText {
-    /// Metrics that `render` returns. It is called for each request of `/metrics`, and should be quick.
+    /// Wraps `render`, which is called for each request to `/metrics` and should return quickly.
     pub fn new(render: impl Fn() -> String + Send + Sync + 'static) -> Self {
         Self(Arc::new(render))
     }

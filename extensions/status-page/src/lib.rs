@@ -1,4 +1,4 @@
-//! A status page for a member of a quorate cluster: which member leads, which lag and by how much, what is wrong, and what mends it.
+//! A status page for a member of a quorate cluster. It shows the leader, each member's lag, and any problems with their remedies.
 //!
 //! ```no_run
 //! # use consensus_api::StateMachine;
@@ -9,18 +9,19 @@
 //! # Ok(()) }
 //! ```
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
-//! | `/` | the page, for people; it keeps itself up to date and loads nothing from elsewhere |
+//! | `/` | the HTML page, which refreshes itself and loads no external resources |
 //! | `/health` | 200 while the node runs, 503 with the cause once it has stopped |
 //! | `/ready` | 200 while the node can serve linearizable requests, else 503 with the reason |
 //! | `/metrics` | Prometheus' text format |
-//! | `/status.json` | what the page shows, for programs; the crate's README lists the fields |
+//! | `/status.json` | the page's data as JSON; the crate's README lists the fields |
 //!
-//! Any client that reaches the port can read all this, and change nothing. With a [`PagePassword`], others learn only whether the node is
-//! healthy and ready, without the causes. [`PageTls`] encrypts it. Pages of other sites can't read it through a visitor's browser: no other
-//! origin is allowed to, and requests must name an IP address, `localhost` or one of [`StatusPageConfig::hosts`], so that no foreign name
-//! can be made to point here.
+//! All paths are read-only, and open to any client that reaches the port. With a [`PagePassword`], unauthenticated clients learn only
+//! whether the node is healthy and ready, without the causes. [`PageTls`] encrypts the connections.
+//!
+//! Other sites cannot read the page through a visitor's browser. Cross-origin reads are not allowed. To prevent DNS rebinding, a request
+//! must name an IP address, `localhost` or a name in [`StatusPageConfig::hosts`].
 
 mod config;
 mod members;

@@ -1,52 +1,52 @@
-//! [`Member`]: the state of each member of a cluster, as far as one of them knows.
+//! [`Member`]: the state of each cluster member, as seen by the reporting node.
 
 use consensus_api::{ConnectionState, NodeId, Role};
 use node::Status;
 use serde::Serialize;
 
-/// The state of a member, as far as the reporting node knows. Its fields are documented in the crate's README, and stay.
+/// The state of a member, as seen by the reporting node. The fields are stable, and documented in the crate's README.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its ID, as text, because it may be larger than the numbers that JavaScript knows exactly.
+    /// The member's ID. It is a string, because it may exceed the integers that JavaScript represents exactly.
     pub node: String,
-    /// Where the other members reach it.
+    /// The member's address for other members.
     pub address: Option<String>,
-    /// Its role, by the name that [`Role`] has for it.
+    /// The member's role, as [`Role::as_str`] names it.
     pub role: &'static str,
-    /// Whether the node reaches it.
+    /// The state of the reporting node's connection to the member.
     pub connection: Connection,
-    /// It holds the leader's log up to here. `None` unless the node leads, or is this member.
+    /// The index up to which the member's log matches the leader's. `None` unless the reporting node is the leader or this member.
     pub matched_index: Option<u64>,
-    /// Entries that it lacks. `None` unless the node leads.
+    /// The number of entries that the member lacks. `None` unless the reporting node is the leader.
     pub lag_entries: Option<u64>,
-    /// Bytes of entries that were sent to it, and that it has not acknowledged.
+    /// The bytes of entries that were sent to the member and are not yet acknowledged.
     pub unacknowledged_bytes: Option<usize>,
-    /// Whether it receives a snapshot, because the log no longer holds what it lacks.
+    /// Whether the member needs a snapshot, because the entries that it lacks are compacted.
     pub needs_snapshot: bool,
-    /// Its own status page, if the options name it.
+    /// The URL of the member's status page, from [`StatusPageConfig::pages`](crate::StatusPageConfig::pages).
     pub page: Option<String>,
 }
 
-/// Whether a node reaches a member.
+/// The state of the reporting node's connection to a member.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Connection {
-    /// The member is the node itself.
+    /// The member is the reporting node.
     Own,
-    /// It does.
+    /// The member is reachable.
     Open,
-    /// It does not.
+    /// The member is unreachable.
     Closed,
-    /// It has not tried yet.
+    /// The node has not tried to connect yet.
     Untried,
-    /// The transport does not say.
+    /// The transport does not report connection states.
     Unknown,
 }
 
 impl Member {
-    /// All members, as the node of this status knows them.
+    /// Returns all members, as seen by the node that reported `status`.
     pub fn all(status: &Status) -> impl Iterator<Item = Self> {
         status.membership.members().map(|id| Self::new(id, status))
     }
@@ -59,7 +59,7 @@ impl Member {
             Some(progress) => Some(progress.matched.0),
             None => is_own.then_some(status.last.0),
         };
-        // Only the leader knows how long the log is.
+        // Only the leader knows the last index of the log.
         let leads = status.role == Role::Leader;
         let dialled = || connection.map(|connection| connection.address.as_ref());
         let address = status.membership.address(id).or_else(dialled).filter(|address| !address.is_empty());

@@ -1,4 +1,4 @@
-//! What `/metrics` shows: the node's status as gauges, and the text of the service's own exporter.
+//! Renders `/metrics`: the node's status as gauges, and the output of the service's own exporter.
 
 use std::fmt::Write;
 
@@ -7,8 +7,8 @@ use node::Status;
 
 use crate::config::{MetricsText, StatusPageConfig};
 
-/// The status as gauges, under the names that `docs/monitoring.md` lists, after the text of the service's exporter. A gauge that the
-/// exporter has is left to it: a name may occur once.
+/// Returns the exporter's output, followed by the status gauges that `docs/monitoring.md` lists. Omits a gauge that the exporter already
+/// has, because a metric name may occur only once.
 pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) -> String {
     let mut text = config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
     if !text.is_empty() && !text.ends_with('\n') {
@@ -57,7 +57,7 @@ fn family(text: &mut String, name: &str, help: &str, samples: impl IntoIterator<
     }
 }
 
-/// A label's value, as the format wants it.
+/// Escapes a label value for Prometheus' text format.
 fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -1,4 +1,4 @@
-//! [`PageTls`]: what encrypts a page's connections.
+//! [`PageTls`]: TLS for a status page.
 
 use std::fmt;
 use std::io;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// TLS of a status page: a function that encrypts a connection, so that the page shows the certificate that the service has already. With
-/// the feature `tls` of `quorate`:
+/// A function that performs the TLS handshake for a status page, so that the page can reuse the service's certificate. With the feature
+/// `tls` of `quorate`:
 ///
 /// ```ignore
 /// let tls = ListenerTls::from_files("node-1.pem", "node-1-key.pem")?;
@@ -20,7 +20,7 @@ pub struct PageTls(Arc<Accept>);
 
 type Accept = dyn Fn(TcpStream) -> Accepting + Send + Sync;
 type Accepting = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send>>;
-/// A connection, encrypted or not.
+/// A connection, with or without TLS.
 pub(crate) type Socket = Box<dyn Stream>;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -28,7 +28,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl PageTls {
-    /// TLS as `accept` speaks it on a connection that was just accepted. It ends with an error if the visitor does not.
+    /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the client does not use TLS.
     pub fn new<T, F>(accept: impl Fn(TcpStream) -> F + Send + Sync + 'static) -> Self
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,

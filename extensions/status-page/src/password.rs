@@ -1,4 +1,4 @@
-//! [`PagePassword`]: what the readers of a status page must know, and how their requests say it.
+//! [`PagePassword`], and HTTP authentication for the status page.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -24,15 +24,15 @@ pub struct PagePassword(Arc<IsRight>);
 type IsRight = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl PagePassword {
-    /// One password, of which only a digest is kept. With an empty one, every reader is refused.
+    /// Creates a password, of which only a digest is kept. An empty password rejects every client.
     pub fn new(password: impl AsRef<[u8]>) -> Self {
         let digest = |password: &[u8]| Hmac::<Sha256>::new(&[0; 64].into()).chain_update(password).finalize();
         let expected = digest(password.as_ref());
-        // These are compared in constant time.
+        // The digests are compared in constant time.
         Self::verified_by(move |given| digest(given) == expected)
     }
 
-    /// The password in a file, without the white space around it.
+    /// Reads the password from a file, and trims the surrounding white space.
     ///
     /// # Errors
     /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
@@ -47,7 +47,7 @@ impl PagePassword {
         }
     }
 
-    /// Every password that `is_right` accepts, for a service that has passwords already. It should compare in constant time.
+    /// Accepts every password for which `is_right` returns true, for a service with its own passwords. `is_right` should take constant time.
     pub fn verified_by(is_right: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(is_right))
     }
@@ -63,18 +63,18 @@ impl fmt::Debug for PagePassword {
     }
 }
 
-/// Of wrong passwords, one a minute is logged.
+/// Minimum interval between log lines about wrong passwords.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Admits readers with the right password, and counts wrong attempts.
+/// Checks the password of each request, and counts failed attempts.
 #[derive(Default)]
 pub(crate) struct Gate {
-    /// Wrong passwords since the start, and when one was last logged.
+    /// The number of wrong passwords since the start, and the time of the last log line.
     denied: Mutex<(u64, Option<Instant>)>,
 }
 
 impl Gate {
-    /// Whether the request's sender may read the page.
+    /// Returns true if the request may read the page.
     pub(crate) fn admits<B>(
         &self,
         request: &Request<B>,
@@ -82,7 +82,7 @@ impl Gate {
         password: Option<&PagePassword>,
     ) -> bool {
         let Some(password) = password else { return true };
-        // Browsers first ask without.
+        // Not a failed attempt: browsers send their first request without credentials.
         let Some(header) = request.headers().get(AUTHORIZATION) else { return false };
         let is_right = given(header.as_bytes()).is_some_and(|given| password.is(&given));
         if !is_right {
@@ -105,7 +105,7 @@ impl Gate {
     }
 }
 
-/// The password in an `Authorization` header: behind the user's name in Basic (RFC 7617), or the token of Bearer (RFC 6750).
+/// Returns the password in an `Authorization` header: the part after the user name for Basic (RFC 7617), or the Bearer token (RFC 6750).
 fn given(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, credentials) = header.split_at(header.iter().position(|byte| *byte == b' ')?);
     let credentials = credentials.trim_ascii();
@@ -117,10 +117,10 @@ fn given(header: &[u8]) -> Option<Vec<u8>> {
     Some(decoded.split_off(colon + 1))
 }
 
-/// Those of base64 (RFC 4648), by their values.
+/// Standard base64 (RFC 4648) without padding. The unused bits of the last digit may have any value.
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// `None` if it is not base64. Padding may be missing.
+/// Decodes base64 leniently: ignores any amount of padding, and a last digit that completes no byte. Returns `None` for other characters.
 pub(crate) fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     let end = text.iter().rposition(|digit| *digit != b'=').map_or(0, |last| last + 1);
     let (mut bytes, mut held, mut bits) = (Vec::new(), 0_u32, 0);

@@ -1,4 +1,4 @@
-//! [`Problem`]: what is wrong with a member or its cluster, and what mends it.
+//! [`problems`]: derives the problems of a member or its cluster, with remedies, from the node's status.
 
 use std::time::Duration;
 
@@ -6,43 +6,43 @@ use consensus_api::{ConnectionState, NodeId, PeerConnection, PeerRefusalKind, Ro
 use node::Status;
 use serde::Serialize;
 
-/// What is wrong with a member or its cluster.
+/// A problem of a member or its cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct Problem {
-    /// How bad it is.
+    /// The impact on the reporting node.
     pub severity: Severity,
-    /// The problem, in a sentence.
+    /// The description, as a sentence.
     pub text: String,
-    /// What an operator can do. Empty if the text says it all.
+    /// The actions that an operator can take. Empty if `text` is sufficient.
     pub remedies: Vec<Remedy>,
 }
 
-/// How bad a problem is.
+/// The impact of a [`Problem`].
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// This node serves no requests, or stays out of elections.
+    /// The node serves no requests, or takes no part in elections.
     Error,
-    /// It does, with less in reserve.
+    /// The node serves requests, but with less redundancy or headroom.
     Warning,
 }
 
-/// What an operator can do about a problem.
+/// An action that fixes a [`Problem`].
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct Remedy {
-    /// When it is the right one.
+    /// The condition under which this remedy applies.
     pub when: &'static str,
-    /// A call on the node, or a command.
+    /// The method call on the node, or the shell command.
     pub command: String,
 }
 
-/// A state machine that is further behind than this is too slow for its writes. The alert in `docs/monitoring.md` has the same threshold.
+/// Number of committed but unapplied entries above which the state machine counts as too slow. The alert in `docs/monitoring.md` matches.
 const UNAPPLIED_MAX: u64 = 10_000;
 
-/// What is wrong with a node of this status, the worst first. `readiness` is how long a linearizable read takes on it, or why it fails.
-/// `admin_command` is how the operator gives admin requests: see [`StatusPageConfig::admin_command`](crate::StatusPageConfig::admin_command).
+/// Returns the problems in a node's `status`, the most severe first. `readiness` is the latency of a linearizable read on the node, or the
+/// reason why the read failed. For `admin_command`, see [`StatusPageConfig::admin_command`](crate::StatusPageConfig::admin_command).
 pub fn problems(
     status: &Status,
     readiness: &Result<Duration, String>,
@@ -61,7 +61,7 @@ pub fn problems(
     let own = status.refused_stores.iter().filter(|refusal| refusal.node == status.node);
     others.extend(own.map(|refusal| Some(refusal.to_string())));
     let others = others.into_iter().flatten().map(|text| problem(Severity::Error, sentence(&text)));
-    // The reason for a missing leader may have been one of these.
+    // The readiness error may already have the same text.
     found.extend(
         others
             .filter(|other| Some(&other.text) != found.first().map(|first| &first.text))
@@ -121,7 +121,7 @@ fn removal(node: NodeId, admin_command: Option<&str>) -> String {
     admin_command.map_or_else(|| format!("node.remove({node})"), |admin| format!("{admin} remove {node}"))
 }
 
-/// With a capital letter and a full stop.
+/// Capitalizes `text` and ends it with a full stop.
 fn sentence(text: &str) -> String {
     let mut letters = text.chars();
     let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// The remedies of node 3, whose leader is unreachable for this reason.
+    /// Returns the remedy commands of node 3, whose leader is unreachable for the reason `kind`.
     fn remedies(kind: PeerRefusalKind) -> Vec<String> {
         let refusal = Some(PeerRefusal { kind, reason: "a reason".into() });
         let (peer, reach) = (NodeId(1), ConnectionState::Closed);

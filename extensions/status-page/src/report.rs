@@ -1,4 +1,4 @@
-//! [`Report`]: what `/status.json` says and the page shows. Its fields are documented in the crate's README, and stay.
+//! [`Report`]: the content of `/status.json`, which the page displays. The fields are stable, and documented in the crate's README.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use crate::config::StatusPageConfig;
 use crate::members::Member;
 use crate::problems::{Problem, problems};
 
-/// What `/status.json` says, for programs that print it elsewhere.
+/// The content of `/status.json`, for programs that serialize it elsewhere.
 #[derive(Clone, PartialEq, Serialize, Debug)]
 pub struct Report {
     state: State,
     cluster: String,
     cluster_id: Option<String>,
-    /// Ids are text, because they may be larger than the numbers that JavaScript knows exactly.
+    /// The node's ID. IDs are strings, because they may exceed the integers that JavaScript represents exactly.
     node: String,
     engine: &'static str,
     role: &'static str,
@@ -45,7 +45,7 @@ enum State {
 }
 
 impl Report {
-    /// The report of a node of this status. `readiness` is how long a linearizable read takes on it, or why it fails.
+    /// Creates the report for a node's `status`. `readiness` is the latency of a linearizable read on the node, or the reason why it failed.
     pub fn new(
         cluster: String,
         status: &Status,
@@ -90,8 +90,8 @@ impl Report {
     }
 }
 
-/// How many more voters may fail before no majority is left, by the connections of this node. `None` if the transport reports none, or
-/// there is no majority.
+/// Returns how many more voters may fail without losing the majority, judging by this node's connections. Returns `None` if the transport
+/// reports no connections, or if the majority is already lost.
 fn failures_tolerated(status: &Status) -> Option<usize> {
     let is_open = |id: &&NodeId| {
         let open = |connection: &PeerConnection| {
@@ -101,7 +101,7 @@ fn failures_tolerated(status: &Status) -> Option<usize> {
     };
     let members = &status.membership;
     let knows = status.stopped.is_none() && (!status.connections.is_empty() || members.voters().len() == 1);
-    // While voters are replaced, the old ones and the new ones must each have a majority.
+    // In a joint configuration, the old and the new voters each need a majority.
     let groups = [members.voters(), members.outgoing()].into_iter().filter(|group| !group.is_empty());
     let spare = groups.map(|group| group.iter().filter(is_open).count().checked_sub(group.len() / 2 + 1));
     if knows { spare.min().flatten() } else { None }

@@ -1,4 +1,4 @@
-//! [`Responder`]: answers one HTTP request.
+//! [`Responder`]: routes and handles HTTP requests.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::password::Gate;
 use crate::report::Report;
 use crate::subject::Subject;
 
-/// The page with its styles and its program.
+/// The HTML page, with its inline style sheet and script.
 pub(crate) const PAGE: &str = include_str!("page.html");
 
-/// Names the only style sheet and the only program that the browser may use, by their SHA-256. A test says what they must be.
+/// The page's Content Security Policy, which allows only the inline style sheet and script, by SHA-256. A test verifies the hashes.
 pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-0WHep0NXz98HFtzQPwqKBw4IQkns1mC2x4ZrLQQFXr8='; script-src 'sha256-eo2mlWqun7qOpDestFp2X9v2/0WXkjmJmL/1CpXzzrA='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
@@ -30,10 +30,10 @@ const NO_PASSWORD: &str =
     "This page needs its password: with any user name, or as `Authorization: Bearer PASSWORD`.\n";
 const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
-/// How long the outcome of a probe counts, so that many visitors cost the cluster no more reads than one.
+/// Time for which a readiness result is cached, so that many clients cause no more reads than 1 client.
 const PROBE_KEPT: Duration = Duration::from_millis(250);
 
-/// How long a linearizable read took, or why the node cannot serve one.
+/// The latency of a linearizable read, or the reason why the node cannot serve the read.
 pub(crate) type Readiness = Result<Duration, String>;
 
 pub(crate) struct Responder {
@@ -108,9 +108,9 @@ impl Responder {
         }
     }
 
-    /// Whether the node can serve linearizable requests: tried, unless it is known to be without a leader.
+    /// Checks readiness with a linearizable read, unless the node is known to be stopped or leaderless.
     async fn readiness(&self) -> Readiness {
-        // Held while probing, so that concurrent requests share one read.
+        // Held during the read, so that concurrent requests share it.
         let mut probed = self.probed.lock().await;
         let status = self.subject.status();
         if let Some(cause) = status.stopped {
@@ -155,10 +155,10 @@ fn answer(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Res
     response
 }
 
-/// Whether the request names this server. A browser that was led here by somebody else's domain names that domain.
+/// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the browser sends the attacker's domain.
 fn is_for_us<B>(request: &Request<B>, hosts: &[String]) -> bool {
     let mut named = request.headers().get_all(header::HOST).iter().peekable();
-    // Browsers always name a host. HTTP 1.0, which some load balancers speak, need not.
+    // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.
     let is_named = named.peek().is_some() || request.version() == Version::HTTP_10;
     let is_known = |host: &str| is_known(host, hosts);
     is_named

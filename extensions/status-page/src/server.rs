@@ -1,4 +1,4 @@
-//! [`StatusPage`]: accepts the requests of browsers, probes and programs, beside a member.
+//! [`StatusPage`]: the HTTP server of a member's status page.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -21,9 +21,9 @@ use crate::page_tls::Socket;
 use crate::respond::Responder;
 use crate::subject::Subject;
 
-/// A member's status page: answers requests until it is dropped.
+/// A member's status page, which serves requests until it is dropped.
 ///
-/// It holds a clone of the node, which therefore runs at least as long.
+/// The page holds a clone of the node, and so keeps the node running.
 #[derive(Debug)]
 pub struct StatusPage {
     address: SocketAddr,
@@ -31,10 +31,10 @@ pub struct StatusPage {
 }
 
 impl StatusPage {
-    /// Opens the page with default options. Port 0 lets the system choose one.
+    /// Opens the page with default options. With port 0, the system chooses the port.
     ///
     /// # Errors
-    /// As for [`StatusPageConfig::open`], which has all options.
+    /// The system's error, such as an address in use. [`StatusPageConfig::open`] opens a page with other options.
     pub async fn open<S: StateMachine, D: 'static>(
         address: impl ToSocketAddrs,
         node: Node<S, D>,
@@ -63,7 +63,7 @@ impl StatusPage {
         })
     }
 
-    /// The address that it listens on.
+    /// Returns the address that the page listens on.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -75,11 +75,11 @@ impl Drop for StatusPage {
     }
 }
 
-/// The pause after an accept failed, for example because too many files are open.
+/// Backoff after a failed `accept`, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 async fn accept(listener: TcpListener, responder: Arc<Responder>) {
-    // Dropping the set ends every connection.
+    // Dropping the set closes every connection.
     let mut connections = JoinSet::new();
     let mut by_age: VecDeque<AbortHandle> = VecDeque::new();
     loop {
@@ -104,7 +104,7 @@ async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     }
 }
 
-/// One request. A client that is slow to ask or to read loses its connection.
+/// Serves 1 request. A client that sends or reads too slowly is disconnected.
 async fn serve(stream: TcpStream, responder: Arc<Responder>) {
     let (connection_max, bytes_max) =
         (responder.config().connection_max, responder.config().request_bytes_max);

@@ -1,4 +1,4 @@
-//! [`Subject`]: the node that a page is about, whatever its state machine and engine.
+//! [`StatusSource`]: the node behind a page, with its state machine and engine types erased.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,10 +19,10 @@ pub(crate) trait Subject: Send + Sync + 'static {
 
     fn status(&self) -> Status;
 
-    /// A linearizable read of nothing: it needs the leader, a majority, and this node's own state machine.
+    /// Performs an empty linearizable read, which needs the leader, a majority, and this node's state machine.
     fn read(&self) -> ReadFuture;
 
-    /// The node ends if this task panics: probes would report it dead while it still votes.
+    /// Wraps `task` so that its panic stops the node. Otherwise probes would report the node as dead while it still votes.
     fn supervise(&self, task: Task) -> Task;
 }
 

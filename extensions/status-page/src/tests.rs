@@ -1,4 +1,4 @@
-//! Tests of a page whose node is made up.
+//! Fixtures for testing a page with a fake node.
 
 mod http;
 mod look;
@@ -18,11 +18,11 @@ use tokio::runtime::Runtime;
 use crate::subject::{ReadFuture, Subject};
 use crate::{StatusPage, StatusPageConfig};
 
-/// A node that says what a test wants.
+/// A fake node that reports the status that a test sets.
 struct Scripted {
     cluster: &'static str,
     status: Mutex<Status>,
-    /// Whether its reads are answered.
+    /// Whether reads complete. If false, they hang.
     answers: bool,
 }
 
@@ -48,7 +48,7 @@ fn scripted(status: Status) -> Arc<Scripted> {
     Arc::new(Scripted { cluster: "orders", status: Mutex::new(status), answers: true })
 }
 
-/// Serves a page from a runtime of its own, so that a test may block.
+/// Opens a page on `runtime`, so that the test's thread may block.
 fn open(runtime: &Runtime, address: SocketAddr, config: StatusPageConfig, node: Arc<Scripted>) -> StatusPage {
     runtime.block_on(StatusPage::open_as(config, address, node)).unwrap()
 }
@@ -69,7 +69,7 @@ fn progress(peer: u64, matched: u64) -> PeerProgress {
     PeerProgress { peer: NodeId(peer), matched, next, inflight_bytes: 0, needs_snapshot: false }
 }
 
-/// The leader of three members, with both others up to date.
+/// Returns the status of the leader of 3 members, with both followers up to date.
 fn leader() -> Status {
     Status {
         node: NodeId(1),
@@ -94,7 +94,7 @@ fn leader() -> Status {
     }
 }
 
-/// The same with node 3 out of reach.
+/// Returns the status of the leader of 3 members, with node 3 unreachable.
 fn leader_without_node_3() -> Status {
     let reason =
         "node 3 does not answer at 10.0.0.3:7000: connection refused; start it there, or correct its address";
@@ -106,7 +106,7 @@ fn leader_without_node_3() -> Status {
     Status { connections, peers, notes: vec![reason.to_owned()], ..leader() }
 }
 
-/// A follower that is alone.
+/// Returns the status of a candidate that reaches no peer.
 fn without_leader() -> Status {
     let closed = |peer| connection(peer, ConnectionState::Closed, Some("connection refused"));
     let (role, connections) = (Role::Candidate, vec![closed(2), closed(3)]);

@@ -1,4 +1,4 @@
-//! Learners, addresses, and removals by force.
+//! Tests of learners, address changes and forced removals.
 
 use quorate::{LocalNetwork, NodeId};
 
@@ -37,7 +37,7 @@ async fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
     let (code, asked) = until(&endpoints, "remove 2 --force", "the cluster will serve nothing").await;
     assert!(code == 1 && asked.contains("add --yes"), "{asked}");
 
-    // Nothing is decided until node 3 is back. Meanwhile the operator loses the connection.
+    // Nothing commits until node 3 is back. Meanwhile the operator loses the connection.
     let cut = async {
         let has_begun = || nodes[..2].iter().all(|node| node.status().membership.is_joint());
         wait_for("the removal has begun", has_begun).await;

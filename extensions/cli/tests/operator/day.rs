@@ -1,4 +1,4 @@
-//! An operator's day, as `docs/operating.md` tells it, with real processes, while a client counts.
+//! Runs the procedures of `docs/operating.md` on real processes, while a client increments a counter.
 
 use std::collections::BTreeMap;
 use std::fs::{remove_file, write};
@@ -23,7 +23,7 @@ use crate::{PATIENCE, QUORATE};
 const SECRET: &str = "what the service's clients know";
 const PASSWORD: &str = "what-readers-of-the-page-know";
 
-/// The nodes that run, and their folder.
+/// The running processes of the example service, and their working directory.
 struct Day {
     nodes: BTreeMap<u64, Process>,
     folder: TempDir,
@@ -37,7 +37,7 @@ impl Day {
         write(folder.path().join("operator.secret"), "what only operators know").unwrap();
         write(folder.path().join("members.secret"), "what only the members know").unwrap();
         write(folder.path().join("page.secret"), format!("{PASSWORD}\n")).unwrap();
-        // Below the ports that the system gives to others.
+        // Below the range of ephemeral ports.
         let ranges = (0..400).map(|range| 10_000 + 50 * ((id() as u16 + range) % 400));
         let is_free =
             |first: &u16| (*first..first + 30).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
@@ -65,7 +65,7 @@ impl Day {
         self.nodes.remove(&id).unwrap().end_by(signal);
     }
 
-    /// Runs `quorate` until it succeeds and prints this.
+    /// Runs `quorate` repeatedly until it succeeds and its output contains `wanted`.
     fn quorate(&self, nodes: &[u64], arguments: &str, wanted: &str) {
         let endpoints: Vec<_> = nodes.iter().map(|id| self.address(id + 10)).collect();
         let begun = Instant::now();
@@ -86,7 +86,7 @@ impl Day {
         }
     }
 
-    /// What the status page of node 1 answers to a request with these headers.
+    /// Sends a GET request with `headers` to the status page of node 1, and returns the response.
     fn page(&self, path: &str, headers: &str) -> String {
         let (mut page, mut answer) = (TcpStream::connect(self.address(21)).unwrap(), String::new());
         page.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes())
@@ -102,7 +102,7 @@ impl Day {
     }
 }
 
-/// Counts until the test stops it. Returns how often that was acknowledged, and how often it may have happened besides.
+/// Increments the counter until `ends` is set. Returns the numbers of acknowledged increments and of increments with an unknown outcome.
 fn count(runtime: &Runtime, client: Client<Sum>, ends: Arc<AtomicBool>) -> JoinHandle<(u64, u64)> {
     runtime.spawn(async move {
         let (mut acknowledged, mut unknown) = (0, 0);

@@ -1,4 +1,4 @@
-//! Backups in files that are links, devices or unfinished, and restores of several nodes.
+//! Tests of backups to links and special files, of interrupted backups, and of restores to several nodes.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -39,7 +39,7 @@ async fn a_backup_replaces_files_only() {
     assert!(file.len() > 100 && file.permissions().mode() & 0o777 == 0o600, "{file:?}");
 }
 
-/// Begins a backup from a member that never answers. Returns the name of the unfinished file.
+/// Starts a backup from `endpoints` that never respond. Returns the process and the name of its temporary file.
 fn begin_backup(folder: &std::path::Path, endpoints: &str) -> (Child, String) {
     let before = fs::read_dir(folder).unwrap().count();
     let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -57,7 +57,7 @@ fn begin_backup(folder: &std::path::Path, endpoints: &str) -> (Child, String) {
 #[test]
 fn a_backup_that_is_killed_is_in_nobodys_way() {
     let silent = std::net::TcpListener::bind(ANY).unwrap();
-    // It waits some seconds for each.
+    // The program waits some seconds for each endpoint.
     let endpoints = vec![silent.local_addr().unwrap().to_string(); 30].join(",");
     let folder = tempfile::tempdir().unwrap();
     let (mut quorate, part) = begin_backup(folder.path(), &endpoints);
@@ -66,7 +66,7 @@ fn a_backup_that_is_killed_is_in_nobodys_way() {
     quorate.wait().unwrap();
     fs::remove_file(folder.path().join(part)).unwrap();
 
-    // From a supervisor, by Ctrl-C, and from a terminal that is closed.
+    // The signals from a supervisor, from Ctrl-C, and from a closed terminal.
     for signal in ["-TERM", "-INT", "-HUP"] {
         let (quorate, _) = begin_backup(folder.path(), &endpoints);
         assert!(Command::new("kill").args([signal, &quorate.id().to_string()]).status().unwrap().success());
@@ -110,7 +110,7 @@ async fn no_node_begins_with_a_backup_before_all_wait() {
     assert!(code == 1 && told.contains("The backup was sent to no node"), "{told}");
     assert!(!restoring.is_finished());
 
-    // The second node is slower to start than the operator.
+    // The second node opens its port only after the command has started.
     let late = std::net::TcpListener::bind(ANY).unwrap().local_addr().unwrap().to_string();
     let endpoints = format!("{address},{late}");
     let starting = async {
@@ -122,7 +122,7 @@ async fn no_node_begins_with_a_backup_before_all_wait() {
     assert!(code == 0 && told.matches("has begun with the backup").count() == 2, "{told}");
     restoring.await.unwrap();
 
-    // One that refuses does not hide that another one has begun.
+    // The error for a rejecting node also reports that another node has restored.
     let (begins_first, refuses) = (waiting(ANY).await, waiting(ANY).await);
     let [first, second] = [&begins_first, &refuses].map(|listener| listener.local_addr().to_string());
     let refusing = tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
@@ -149,7 +149,7 @@ async fn all_nodes_begin_with_the_same_backup() {
     let read = async |mut backup: BackupUpload| {
         let mut bytes = Vec::new();
         backup.read_to_end(&mut bytes).await.unwrap();
-        // The next backup takes the file's place while the second node still waits.
+        // Replace the file while the second node is still waiting.
         fs::write(&next, "the next backup").unwrap();
         fs::rename(&next, &file).unwrap();
         Ok(bytes)

@@ -1,4 +1,4 @@
-//! Hosts with several groups behind one port each.
+//! Tests with hosts that serve several groups on 1 port each.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use crate::{SECRET, cluster, endpoints, quorate, until};
 struct Machine {
     host: Host<Raft>,
     listener: ClientListener,
-    /// Its replicas of the groups 0, 7 and 8.
+    /// The host's replicas of the groups 0, 7 and 8.
     replicas: Vec<Node<Sum>>,
 }
 
-/// Three hosts, and their endpoints. Each group has added its number.
+/// Starts 3 hosts, and returns them with their endpoints. Each group's sum starts at the group's number.
 async fn machines(folder: &Path) -> (Vec<Machine>, String) {
     let (mut sockets, mut machines) = (Vec::new(), Vec::new());
     for id in 1..=3 {
@@ -73,7 +73,7 @@ async fn clients_reach_the_group_that_they_name_while_groups_come_and_go() {
     let seven = Client::<Sum>::with_config(members, ClientConfig::default());
     assert_eq!(seven.execute(&1).await, Ok(8));
 
-    // A connection that is open ends, too.
+    // Removing a group also affects open connections.
     let first = Remote::new("counters", addresses(&machines)[0].1.clone()).in_group(7);
     let ask = async || {
         let request = quorate::ClientRequest::Query { level: seven.own_writes(), query: Vec::new().into() };
@@ -131,7 +131,7 @@ async fn an_operator_changes_one_group_and_is_told_which() {
         let (_, members) = until(&endpoints, &format!("--group {group} members --json"), "votes").await;
         assert_eq!(members.matches(&format!("\"group\":{group}")).count(), count, "{members}");
     }
-    // A remedy that left out the group would change another one.
+    // A remedy without `--group` would change group 0.
     until(&endpoints, "--group 8 status", "quorate --group 8 remove 3").await;
 }
 

@@ -1,4 +1,4 @@
-//! `--json`: what programs read, of results and of errors.
+//! Tests of results and errors with `--json`.
 
 use quorate::{BackupError, BackupUpload};
 use serde_json::{Value, from_str, json};
@@ -8,14 +8,14 @@ use tokio::sync::Notify;
 use crate::files::{ANY, begins, waiting};
 use crate::{cluster, endpoints, streams, until, wait_for};
 
-/// What a command that succeeds prints: one value, and nothing else.
+/// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns the value.
 pub(crate) async fn printed(endpoints: &str, arguments: &str) -> Value {
     let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
     assert_eq!((code, error.as_str()), (0, ""), "{arguments}");
     from_str(&out).unwrap()
 }
 
-/// The exit code of a command that fails for this reason, and whether its change may have happened.
+/// Runs a command with `--json`, and asserts that it fails with `reason`. Returns the exit code and `may_have_happened`.
 pub(crate) async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
     let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
     assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
@@ -63,7 +63,7 @@ async fn a_refusal_did_not_happen() {
     assert_eq!(failed(&endpoints, "restore /nowhere", "cannot be read").await, (1, false));
     assert_eq!(failed(&endpoints, "remove node-3", "a node's ID is a number").await, (2, false));
 
-    // The status of each node stays one value, beside the error.
+    // Standard output still has 1 value with the status of each node, in addition to the error.
     let (code, [out, error]) = streams(&endpoints, "--cluster others status --json").await;
     assert_eq!((code, from_str::<Value>(&out).unwrap().as_array().unwrap().len()), (1, 3));
     assert_eq!(from_str::<Value>(&error).unwrap()["may_have_happened"], false);

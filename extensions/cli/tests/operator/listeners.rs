@@ -1,4 +1,4 @@
-//! What listeners tell an operator in the log: that they are open to strangers, and that a request has panicked.
+//! Tests that listeners log when they admit unauthenticated clients, and when a request panics.
 
 use quorate::{
     ApplyContext, ClientAccess, ClientListenerConfig, ClientReply, ClientRequest, Endpoint, Error, Node,
@@ -13,7 +13,7 @@ use tracing::subscriber::{DefaultGuard, set_default};
 
 use crate::{PATIENCE, SECRET};
 
-/// What this thread logs, and so all tasks of a test.
+/// Captures the log of this thread, which runs all tasks of a test.
 struct Log {
     file: NamedTempFile,
     _logging: DefaultGuard,
@@ -23,7 +23,7 @@ impl Log {
     fn begin() -> Self {
         let file = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
-        // With a single subscriber, another test's thread could switch a line off for all.
+        // With a single subscriber, another test's thread could disable a call site for all threads.
         std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         Self { file, _logging: set_default(subscriber) }
     }
@@ -45,7 +45,7 @@ async fn a_listener_that_strangers_can_use_warns_at_every_start() {
     let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
-    // Whether a client listener warns, and whether a restore listener does, which hears only operators.
+    // Whether a client listener warns, and whether a restore listener warns. A restore listener serves only administrators.
     for (address, access, warns) in [
         ("0.0.0.0:0", ClientAccess::default(), [true, false]),
         ("0.0.0.0:0", open(), [true, true]),
@@ -68,7 +68,7 @@ async fn a_listener_that_strangers_can_use_warns_at_every_start() {
     }
 }
 
-/// A service whose query says where it is to panic.
+/// A state machine that panics at the place that the query names.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Buggy;
 

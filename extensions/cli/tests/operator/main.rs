@@ -1,4 +1,4 @@
-//! An operator's work with `quorate`, against a running cluster.
+//! End-to-end tests of the program `quorate` against running clusters.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -26,12 +26,12 @@ use tokio::time::sleep;
 
 const SECRET: &str = "a secret of operators";
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-/// How long a step may take on a busy machine.
+/// Timeout for any step. Generous, because the machine may be loaded.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 type Nodes = Vec<(Node<Sum>, ClientListener)>;
 
-/// Three members, and a fourth node that waits to be added, each with a client listener.
+/// Starts 3 members and a fourth node that waits to join, each with a client listener.
 async fn cluster() -> Nodes {
     cluster_on(&LocalNetwork::new()).await
 }
@@ -56,7 +56,7 @@ fn endpoints(nodes: &[(Node<Sum>, ClientListener)]) -> String {
     nodes.iter().map(|(_, listener)| listener.local_addr().to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// A program in the environment of an operator, and the file with the secret, which must outlive it.
+/// Returns a command with an operator's environment variables, and the secret file, which must outlive the process.
 fn of_operator(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
     let secret = NamedTempFile::new().unwrap();
     std::fs::write(secret.path(), SECRET).unwrap();
@@ -66,20 +66,20 @@ fn of_operator(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
     (command, secret)
 }
 
-/// Runs the program to its end, and returns its exit code, its standard output and its standard error.
+/// Runs `quorate`, and returns its exit code, its standard output and its standard error.
 async fn streams(endpoints: &str, arguments: &str) -> (i32, [String; 2]) {
     let (mut command, _secret) = of_operator(QUORATE, endpoints);
     let Output { status, stdout, stderr } = command.args(arguments.split(' ')).output().await.unwrap();
     (status.code().unwrap(), [stdout, stderr].map(|text| String::from_utf8(text).unwrap()))
 }
 
-/// Runs the program to its end, and returns its exit code and what it printed.
+/// Runs `quorate`, and returns its exit code and its combined output.
 async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
     let (code, streams) = streams(endpoints, arguments).await;
     (code, streams.concat())
 }
 
-/// Runs the program until it prints this: on a busy machine an election may come in between.
+/// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere on a loaded machine.
 async fn until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! The warnings in the status, and the status as it changes.
+//! Tests of the warnings in `status`, and of `watch`.
 
 use std::process::Stdio;
 
@@ -24,7 +24,7 @@ async fn the_newest_warnings_of_the_leader_are_shown_and_are_no_problems() {
         status.split_once(&format!("\n\nWarnings of node {leader}, the newest last (")).expect(&status);
     let warnings: Vec<_> = warnings.lines().skip(1).collect();
     assert_eq!((code, warnings.len()), (0, 5), "{status}");
-    // A node on a busy machine may have added warnings of its own.
+    // On a loaded machine, the node may have added other warnings.
     let newest = [format!("  step 5 of node {leader}"), format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?")];
     assert!(warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"), "{status}");
 }

@@ -1,4 +1,4 @@
-//! What only a terminal gets: questions and progress bars. `script` of util-linux provides the terminal.
+//! Tests of confirmation prompts and progress bars, which need a terminal. `script` of util-linux provides it.
 
 use std::process::Stdio;
 
@@ -10,14 +10,14 @@ use tokio::time::timeout;
 
 use crate::{PATIENCE, QUORATE, cluster, cluster_on, endpoints, of_operator, wait_for};
 
-/// The program on a terminal.
+/// A `quorate` process on a pseudo-terminal.
 struct Terminal {
     script: Child,
     shown: Vec<u8>,
     _secret: NamedTempFile,
 }
 
-/// Whether there is a terminal to be had. Otherwise says that this test is skipped.
+/// Returns true if `script` is installed. Otherwise prints that `test` is skipped.
 fn is_there(test: &str) -> bool {
     let version = std::process::Command::new("script").arg("--version").output();
     let is_there =
@@ -43,7 +43,7 @@ impl Terminal {
         Self { script, shown: Vec::new(), _secret: secret }
     }
 
-    /// Waits until it shows this. `false` if the program ends before.
+    /// Waits until the terminal shows `wanted`. Returns false if the program exits first.
     async fn shows(&mut self, wanted: &str) -> bool {
         let screen = self.script.stdout.as_mut().unwrap();
         let reading = async {
@@ -58,7 +58,7 @@ impl Terminal {
         shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.shown)))
     }
 
-    /// Runs the program until it shows this: on a busy machine an election may come in between.
+    /// Runs `quorate` repeatedly until it shows `wanted`, because an election may interfere on a loaded machine.
     async fn showing(endpoints: &str, arguments: &str, wanted: &str) -> Self {
         let mut shown = Vec::new();
         for _ in 0..10 {

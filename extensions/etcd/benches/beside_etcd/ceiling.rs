@@ -1,5 +1,5 @@
-//! The ceiling: one server of the same crates, on one thread as a member is. It answers puts and gets at once, and keeps nothing. Its
-//! watchers get the same event for each put, which is encoded once.
+//! The ceiling: a no-op gRPC server that gives an upper bound for throughput. It uses the same crates as a member and, like a member, 1 thread.
+//! It responds to puts and gets immediately and stores nothing. For each put, all its watchers get the same event, which is encoded once.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -33,20 +33,20 @@ use crate::majority::Majority;
 use crate::outbox::Outbox;
 use crate::{Failure, process};
 
-/// As long as a member's.
+/// Response header with the same encoded length as a member's.
 const HEADER: ResponseHeader =
     ResponseHeader { cluster_id: u64::MAX, member_id: u64::MAX, revision: 100_000, raft_term: 1 };
 
-/// How many puts were answered.
+/// Number of completed puts.
 static PUTS: LazyLock<watch::Sender<usize>> = LazyLock::new(watch::Sender::default);
 
-/// What stores the values of puts before they are answered, if anything does.
+/// Returns the storage that syncs the value of each put before the response, if this server has any.
 fn majority() -> MutexGuard<'static, Option<Majority>> {
     static MAJORITY: Mutex<Option<Majority>> = Mutex::new(None);
     MAJORITY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Tells its port, and serves until the benchmark ends.
+/// Reports the listening port to the parent process, and serves until the benchmark ends.
 pub async fn serve(storage: Option<Majority>) -> Result<(), Failure> {
     *majority() = storage;
     let (listener, mut orders) = (TcpListener::bind("127.0.0.1:0").await?, process::orders());
@@ -87,7 +87,7 @@ async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
     })
 }
 
-/// Serves a stream of watchers. Each gets the puts since its last message in one, as from a member.
+/// Serves a watch stream. Like a member, sends each watcher all puts since its last message in 1 message.
 fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
     let watchers =
         call.headers().get(WATCHERS).and_then(|count| count.to_str().ok()?.parse().ok()).unwrap_or(1);
@@ -123,7 +123,7 @@ fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
     response
 }
 
-/// A method that awaits nothing.
+/// A unary gRPC method that responds without awaiting anything.
 struct AtOnce<Q, A>(fn(Q) -> io::Result<A>);
 
 impl<Q, A> Service<Request<Q>> for AtOnce<Q, A> {

@@ -1,4 +1,4 @@
-//! [`Client`]: what all servers are asked with: tonic, as programs in Rust use it.
+//! [`Client`]: the tonic client that sends the benchmark's requests to every kind of server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -19,13 +19,13 @@ use tonic_prost::ProstCodec;
 
 use crate::Failure;
 
-/// So many clients share a connection: HTTP/2 carries many requests at once.
+/// Number of clients that share 1 HTTP/2 connection.
 const CLIENTS_PER_CONNECTION: usize = 16;
-/// Metadata of a stream: how many watchers it has, so that the ceiling need not read its requests.
+/// Metadata key for the number of watchers on a stream, so that the no-op server need not read the stream's requests.
 pub const WATCHERS: &str = "watchers";
 pub const VALUE: &[u8] = &[7; 256];
 
-/// A client's share of a connection.
+/// An etcd client. Clones share the connection.
 #[derive(Clone)]
 pub struct Client(Grpc<Channel>);
 
@@ -54,28 +54,28 @@ impl Client {
         Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 
-    /// Whether its member leads, or works without a leader.
+    /// Returns true if the connected member is the leader, or is available under a leaderless engine.
     pub async fn leads(&self) -> Result<bool, Failure> {
         let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
         let is_leader = status.header.is_some_and(|header| header.member_id == status.leader);
         Ok(is_leader || status.leader == 0 && status.errors.is_empty())
     }
 
-    /// Returns the revision.
+    /// Puts a key and returns the new revision.
     pub async fn put(&self, key: String, value: &'static [u8]) -> Result<i64, Failure> {
         let put = PutRequest { key: key.into(), value: Bytes::from_static(value), ..PutRequest::default() };
         let answer: PutResponse = self.call("/etcdserverpb.KV/Put", put).await?;
         Ok(answer.header.ok_or("an answer has no header")?.revision)
     }
 
-    /// Reads linearizably, and returns how many keys came.
+    /// Reads a range linearizably and returns the number of keys received.
     pub async fn range(&self, key: String, range_end: &'static str) -> Result<usize, Failure> {
         let range = RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() };
         let answer: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
         Ok(answer.kvs.len())
     }
 
-    /// Ends the history, so that each round begins with as little of it.
+    /// Compacts all history, so that every round starts with the same amount.
     pub async fn compact(&self) -> Result<(), Failure> {
         let compact =
             CompactionRequest { revision: self.put("compacted".to_owned(), &[]).await?, physical: true };
@@ -93,7 +93,7 @@ impl Client {
     }
 }
 
-/// The clients put so many keys, each with a request of its own.
+/// Puts `keys` keys, 1 per request, from all `clients` concurrently.
 pub async fn put_all(
     clients: Vec<Client>,
     keys: usize,

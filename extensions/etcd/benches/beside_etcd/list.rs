@@ -1,4 +1,4 @@
-//! Many keys of 1 kB: the memory that they take, and how long a put waits while all of them are listed.
+//! Measures the memory for many keys of 1 kB, and the latency of puts while all keys are listed.
 
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,12 +15,12 @@ const LARGE_VALUE: &[u8] = &[7; 1000];
 const WRITERS: usize = 256;
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
 
-/// 16 bytes, all different, and in no order.
+/// Returns a distinct pseudo-random key of 16 bytes for each `index`.
 fn key(turn: usize) -> String {
     format!("{:016x}", (turn as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Prints the table. Each cluster is new, and has the machine to itself.
+/// Prints the result table. Each program gets a new cluster, and only 1 cluster runs at a time.
 pub fn measure(programs: &[Program], effort: &Effort) -> Result<(), Failure> {
     println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(effort.keys as f64));
     heading(&[
@@ -68,13 +68,14 @@ fn row(servers: &Servers, effort: &Effort) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks for everything in one message.
+/// Lists all keys in 1 response.
 async fn list(url: &str, keys: usize) -> Result<(), Failure> {
     let listed = Client::connect(url).await?.range("\0".to_owned(), "\0").await?;
     if listed < keys { Err(format!("{listed} of {keys} keys were listed").into()) } else { Ok(()) }
 }
 
-/// How long the work takes, and the slowest put and plain sync meanwhile. The client that puts has a thread and a connection of its own.
+/// Runs `work` while another client sends puts from its own thread and connection. Returns the duration of `work`, the highest put
+/// latency, and the highest latency of a plain file sync.
 fn beside_puts(
     url: &str,
     work: impl FnOnce() -> Result<(), Failure>,
@@ -84,7 +85,7 @@ fn beside_puts(
         let (client, mut slowest) = (Client::connect(url).await?, Duration::ZERO);
         while !is_done.load(Relaxed) {
             let begin = Instant::now();
-            // A put that times out is a slow one, and no reason to give up the table.
+            // A put that times out counts as slow and does not abort the measurement.
             if let Err(error) = client.put("beside".to_owned(), VALUE).await {
                 eprintln!("a put failed after {:?}: {error}", begin.elapsed());
             }
@@ -102,7 +103,7 @@ fn beside_puts(
     })
 }
 
-/// How long the machine itself stalls: syncs one page on the members' disk, with a pause, until `is_done`.
+/// Measures stalls of the machine: syncs 1 page on the members' disk every `SYNC_INTERVAL` until `is_done`, and returns the highest latency.
 fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
     let (file, mut slowest) = (tempfile::tempfile()?, Duration::ZERO);
     file.write_all_at(VALUE, 0).and_then(|()| file.sync_all())?;

@@ -1,14 +1,14 @@
-//! Three members of `quorate-etcd` beside three of etcd, with the same clients; and a server of the same crates that does nothing.
+//! Compares 3 members of `quorate-etcd` with 3 members of etcd and with a no-op server (the ceiling), using the same clients.
 //!
 //! ```text
 //! cargo bench -p quorate-etcd --profile release     the program as `cargo install` builds it
-//!     -- --etcd PROGRAM           etcd; if there is none, its column is left out
-//!        --engine raft            of our members
+//!     -- --etcd PROGRAM           the etcd binary; its column is omitted if etcd is not installed
+//!        --engine raft            the engine of quorate-etcd
 //!        --only requests          or latency, watchers, list
-//!        --rounds 5 --seconds 2   of each row of requests
+//!        --rounds 5 --seconds 2   for each row of requests
 //!        --clients 1,64,256
 //!        --watchers 1000 --puts 1000 --keys 1000000
-//!        --short                  little of everything, to see that it runs
+//!        --short                  a smoke test with small sizes
 //! ```
 
 #![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
@@ -47,18 +47,18 @@ use servers::{Program, Servers};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// How much is measured.
+/// Sizes and durations of the measurements, from the command line.
 struct Effort {
     rounds: usize,
-    /// Of each measurement of requests.
+    /// Duration of each request measurement.
     time: Duration,
     clients: Vec<usize>,
     watchers: usize,
-    /// Each watcher sees so many.
+    /// Number of puts that each watcher receives.
     puts: usize,
-    /// Of the list.
+    /// Number of keys in the list measurement.
     keys: usize,
-    /// How long servers may go on working after one measurement, before the next one begins.
+    /// Maximum time to wait for the servers to become idle between measurements.
     settling_max: Duration,
 }
 
@@ -83,7 +83,7 @@ impl Effort {
     }
 }
 
-/// The word behind this option.
+/// Returns the value of the command-line option `name`.
 fn told(name: &str) -> Option<String> {
     env::args().skip_while(|argument| argument != name).nth(1)
 }
@@ -92,7 +92,7 @@ fn runtime() -> Result<Runtime, Failure> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// Ours, and etcd if it is there.
+/// Returns the programs to compare: `quorate-etcd`, and etcd if it is installed.
 fn programs() -> Result<Vec<Program>, Failure> {
     let engine = format!("--engine={}", told("--engine").unwrap_or_else(|| "raft".to_owned()));
     let ours = env!("CARGO_BIN_EXE_quorate-etcd").to_owned();
@@ -101,7 +101,7 @@ fn programs() -> Result<Vec<Program>, Failure> {
     match Command::new(&path).arg("--version").output() {
         Ok(version) => {
             println!("{}", String::from_utf8_lossy(&version.stdout).lines().next().unwrap_or_default());
-            // Its usual quota would end the writes before the last key.
+            // etcd's default quota would reject writes before the last key.
             programs.push(Program {
                 name: "etcd",
                 path,
@@ -114,12 +114,12 @@ fn programs() -> Result<Vec<Program>, Failure> {
     Ok(programs)
 }
 
-/// Begins a table.
+/// Prints the header of a Markdown table.
 fn heading(columns: &[&str]) {
     println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
 }
 
-/// Begins a table with a column for each server, and one for the first relative to each other.
+/// Prints a table header with a column for each server, and a column for the ratio of the first server to each other server.
 fn heading_with_ratios(first: &[&str], servers: &[&str]) {
     let ratios: Vec<_> = servers[1..].iter().map(|name| format!("relative to {name}")).collect();
     heading(&[first, servers, &ratios.iter().map(String::as_str).collect::<Vec<_>>()].concat());

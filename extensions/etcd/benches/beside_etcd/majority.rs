@@ -1,5 +1,5 @@
-//! The ceiling of one client's puts: the ceiling's server and one follower each write the value to a file and sync it, at the same time.
-//! A majority of three members cannot do less. Both block in their only thread, so they are of no use to several clients.
+//! The latency floor for the puts of 1 client: the no-op server and 1 follower each write the value to a file and sync it, in parallel.
+//! A majority of 3 members cannot do less. Both processes block their only thread, so they are unsuitable for concurrent clients.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -10,11 +10,11 @@ use std::path::Path;
 use crate::client::VALUE;
 use crate::process;
 
-/// Each value has a page of its own, so that the system never has to read one.
+/// Each value fills a whole page, so that the kernel never has to read a page before writing it.
 const PAGE_BYTES: usize = 4 << 10;
 const PAGES: usize = 256;
 
-/// A file that is overwritten in a circle: its syncs change neither its length nor its blocks.
+/// A file used as a ring buffer, so that its syncs change neither its length nor its blocks.
 struct Ring {
     file: File,
     written: usize,
@@ -37,7 +37,7 @@ impl Ring {
     }
 }
 
-/// The server's end.
+/// The leader's side of a quorum of 2: a local file and a connection to the follower.
 pub struct Majority {
     ring: Ring,
     follower: TcpStream,
@@ -50,7 +50,7 @@ impl Majority {
         Ok(Self { ring: Ring::create(&folder.join("leader"))?, follower })
     }
 
-    /// Returns once both files have the value, which is as long as [`VALUE`].
+    /// Returns once the leader and the follower have synced `value`, which must be as long as [`VALUE`].
     pub fn store(&mut self, value: &[u8]) -> io::Result<()> {
         self.follower.write_all(value)?;
         self.ring.store(value)?;
@@ -58,7 +58,7 @@ impl Majority {
     }
 }
 
-/// Tells its port, and stores values until the server has gone.
+/// Runs the follower: reports its port to the parent process, and syncs values until the leader disconnects.
 pub fn follow(folder: &Path) -> io::Result<()> {
     let (listener, mut ring) = (TcpListener::bind("127.0.0.1:0")?, Ring::create(&folder.join("follower"))?);
     process::answer(listener.local_addr()?.port());

@@ -1,4 +1,4 @@
-//! Puts and linearizable gets: each client asks again as soon as it is answered.
+//! Measures puts and linearizable gets in a closed loop: each client sends its next request when it receives a response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,7 +10,7 @@ use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
 use crate::{Effort, Failure, heading_with_ratios, runtime};
 
-/// Requests are spread over so many keys.
+/// Number of keys that the requests are spread over.
 const KEYS: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ enum Request {
     Get,
 }
 
-/// What is measured of a server beside its rate, in each round.
+/// The p99 latency and the CPU time per request of a server, for each round.
 #[derive(Clone, Default)]
 struct Costs {
     p99_ms: Vec<f64>,
@@ -30,7 +30,7 @@ fn key(turn: usize) -> String {
     format!("key-{}", turn * 7919 % KEYS)
 }
 
-/// Prints the table. Ours come first, and the ceiling last.
+/// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
 pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     begin(all)?;
     for request in [Request::Put, Request::Get] {
@@ -39,13 +39,13 @@ pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Like [`measure`], for the puts of one client alone.
+/// Prints a result table for the puts of 1 client only.
 pub fn measure_lone_puts(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     begin(all)?;
     row(all, Request::Put, 1, effort)
 }
 
-/// Puts all keys, and begins the table.
+/// Puts all keys and prints the table header.
 fn begin(all: &[Servers]) -> Result<(), Failure> {
     for servers in all.iter().filter(|servers| !servers.is_ceiling()) {
         let fill =
@@ -76,7 +76,7 @@ fn row(all: &[Servers], request: Request, clients: usize, effort: &Effort) -> Re
     Ok(())
 }
 
-/// Returns the requests per second.
+/// Runs 1 round, appends its latency and CPU time to `costs`, and returns the requests per second.
 async fn ask(
     servers: &Servers,
     request: Request,

@@ -1,4 +1,4 @@
-//! [`Servers`]: the processes that are measured.
+//! [`Servers`]: the server processes under measurement.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
@@ -13,22 +13,22 @@ use crate::Failure;
 use crate::client::Client;
 use crate::process::{Process, memory};
 
-/// How long members may take to elect a leader. The machine may be busy with other things.
+/// Timeout for electing a leader. Generous, because the machine may be loaded.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The unit in which Linux tells the processor time of a process.
+/// The unit in which Linux reports the CPU time of a process.
 const TICK: Duration = Duration::from_millis(10);
-/// Servers are idle if they take at most two ticks in this time.
+/// Servers count as idle if they use at most 2 ticks of CPU time in this interval.
 const IDLE: Duration = Duration::from_millis(250);
 
-/// A program that takes etcd's flags.
+/// A server binary that accepts etcd's flags.
 pub struct Program {
     pub name: &'static str,
     pub path: String,
-    /// All else is as it comes.
+    /// The only tuning flag. All other settings keep their defaults.
     pub flag: String,
 }
 
-/// Three members, or the processes of a ceiling. They end with this.
+/// The processes of a 3-member cluster or of a no-op server. Dropping the value kills them.
 pub struct Servers {
     pub name: &'static str,
     urls: Vec<String>,
@@ -69,7 +69,7 @@ impl Servers {
         Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: vec![process], folder })
     }
 
-    /// The ceiling's server, which answers a put once it and a follower have synced the value.
+    /// Starts the no-op server with a follower. A put completes once both have synced the value.
     pub fn synced_ceiling() -> Result<Self, Failure> {
         let folder = TempDir::new()?;
         let path = folder.path().display().to_string();
@@ -83,7 +83,7 @@ impl Servers {
         !self.ceiling.is_empty()
     }
 
-    /// Where clients connect: at the leader, or at the first member if the engine has none.
+    /// Returns the client URL of the leader, or of the first member if the engine is leaderless.
     pub async fn leader(&self) -> Result<String, Failure> {
         if self.is_ceiling() {
             return Ok(self.urls[0].clone());
@@ -104,13 +104,13 @@ impl Servers {
         self.members.iter().map(Child::id).chain(self.ceiling.iter().map(Process::id))
     }
 
-    /// The processor time that all of them have taken.
+    /// Returns the total CPU time of all processes.
     pub fn worked(&self) -> Result<Duration, Failure> {
         let mut ticks = 0;
         for process in self.processes() {
             let status = fs::read_to_string(format!("/proc/{process}/stat"))?;
             let (_, fields) = status.rsplit_once(") ").ok_or("the system tells no processor time")?;
-            // In the program, and in the system.
+            // The fields `utime` and `stime`.
             for field in fields.split(' ').skip(11).take(2) {
                 ticks += field.parse::<u32>()?;
             }
@@ -118,7 +118,7 @@ impl Servers {
         Ok(TICK * ticks)
     }
 
-    /// Waits until snapshots and compactions are done, so that they don't slow down the next measurement.
+    /// Waits until snapshots and compactions have finished, so that they do not slow down the next measurement.
     pub fn settle(&self, time_max: Duration) -> Result<(), Failure> {
         let begin = Instant::now();
         while begin.elapsed() < time_max {
@@ -131,7 +131,7 @@ impl Servers {
         Ok(())
     }
 
-    /// The most that any member has of this kind of memory, in GB.
+    /// Returns the highest value of the memory figure `kind` (such as `VmRSS:`) among the processes, in GB.
     pub fn gigabytes(&self, kind: &str) -> Result<f64, Failure> {
         let most =
             self.processes().try_fold(0, |most, process| memory(process, kind).map(|own| own.max(most)));

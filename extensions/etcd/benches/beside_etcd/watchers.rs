@@ -1,4 +1,4 @@
-//! Events to many watchers of one prefix, from the first put until each watcher has seen the last one.
+//! Measures event delivery to many watchers of 1 prefix, from the first put until every watcher has received the last event.
 
 use std::time::{Duration, Instant};
 
@@ -14,13 +14,13 @@ use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
 use crate::{Effort, Failure, heading_with_ratios, runtime};
 
-/// So many watchers share a connection: on one stream, as Go's client has those of a process, or each on its own.
+/// Number of watchers that share a connection: either on 1 stream, as in etcd's Go client, or with a stream each.
 const WATCHERS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 16;
-/// A stream that is silent for so long has lost an event.
+/// A stream that delivers nothing within this timeout has lost an event.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Prints the table. Ours come first, and the ceiling last.
+/// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
 pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
     println!("\nEvents per second (µs of processor time that all members take for one):");
@@ -61,7 +61,7 @@ async fn follow(servers: &Servers, per_stream: usize, effort: &Effort) -> Result
             streams.spawn(count(answers, requests.len() * effort.puts));
         }
     }
-    // The writers have a thread of their own: otherwise they would wait for the watchers.
+    // The writers run on their own thread, so that they do not wait for the watchers.
     let puts = effort.puts;
     let write = async move {
         let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());

@@ -1,13 +1,13 @@
-//! [`AccountList`]: all users and roles at once, as a snapshot in etcd's format holds them.
+//! [`AccountList`]: all users and roles, in the form in which an etcd snapshot stores them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::accounts::{AccountRefusal, Accounts, Hidden, Role, User};
 
-/// All users and roles, by their names.
+/// All users and roles, by name.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub(crate) struct AccountList {
-    /// The hash of each one's password, and its roles.
+    /// The password hash and the roles of each user.
     pub(crate) users: BTreeMap<String, (Option<Hidden<String>>, BTreeSet<String>)>,
     pub(crate) roles: BTreeMap<String, Role>,
 }
@@ -19,13 +19,13 @@ impl Accounts {
         AccountList { users: users.collect(), roles: self.roles.clone() }
     }
 
-    /// Accounts at this revision at least. With a key, requests need one, and then there must be an administrator.
+    /// Builds accounts with a revision of at least `revision`. A signing `key` enables authentication, which requires the user `root`.
     pub(crate) fn of(
         account_list: AccountList,
         revision: u64,
         key: Option<Hidden<[u8; 32]>>,
     ) -> Result<Self, AccountRefusal> {
-        // Snapshots leave out accounts of revision 1.
+        // Snapshots omit accounts at revision 1.
         let revision = revision.max(if account_list == AccountList::default() { 1 } else { 2 });
         let users = account_list.users.into_iter().map(|(name, (password, roles))| {
             (name, User { password, since: revision, roles, ..User::default() })

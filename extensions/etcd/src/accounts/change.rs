@@ -1,4 +1,4 @@
-//! [`AccountChange`]: what changes the accounts.
+//! [`AccountChange`]: the commands that change users, roles and the authentication setting.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -8,46 +8,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Access, AccountRefusal, Accounts, Hidden, ROOT, Role, User};
 
-/// More users, roles and permissions are refused once they take so many bytes, so that they fit into a snapshot.
+/// Size of all users, roles and permissions above which additions are rejected, so that the accounts fit into a snapshot.
 const BYTES_MAX: usize = 16 << 20;
-/// What a name or a key takes beside its own bytes, and a user beside its name and roles, at most.
+/// Upper bounds for the encoding overhead of a name or key, and of a user without its name and roles.
 const ITEM_BYTES: usize = 16;
 const USER_BYTES: usize = 128;
 
-/// What changes the accounts. Passwords come as their hashes.
+/// A change to users, roles or the authentication setting. Passwords are given as hashes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are what their names say")]
 pub enum AccountChange {
-    /// From now on requests need an account, whose token this key signs.
+    /// Enables authentication. `key` signs the tokens.
     Enable { key: Hidden<[u8; 32]> },
-    /// Requests need no account any more, and tokens end.
+    /// Disables authentication and revokes all tokens.
     Disable,
-    /// Adds a user. Without a password, only a certificate proves who it is.
+    /// Adds a user. A user without a password can authenticate only with a certificate.
     AddUser { name: String, password: Option<Hidden<String>> },
-    /// Deletes a user, and ends its tokens.
+    /// Deletes a user and revokes its tokens.
     DeleteUser { name: String },
-    /// Gives a user another password, and ends its tokens.
+    /// Changes a user's password and revokes its tokens.
     SetPassword { name: String, password: Hidden<String> },
-    /// Gives a user a role.
+    /// Grants a role to a user.
     GrantRole { user: String, role: String },
-    /// Takes it away.
+    /// Revokes a role from a user.
     RevokeRole { user: String, role: String },
-    /// Adds a role that permits nothing yet.
+    /// Adds a role without permissions.
     AddRole { name: String },
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role and revokes it from all users.
     DeleteRole { name: String },
-    /// Permits something, or changes what this very range is permitted for. Without `range_end` it is a single key; one byte 0 means: all
-    /// keys from there on.
+    /// Grants a permission to a role, or changes the access for exactly this range. An empty `range_end` means the single `key`, and the
+    /// single byte 0 means all keys from `key` on.
     Permit { role: String, key: Bytes, range_end: Bytes, access: Access },
-    /// Takes a permission back that was given for this very range.
+    /// Revokes the permission that was granted for exactly this range.
     Forbid { role: String, key: Bytes, range_end: Bytes },
-    /// Replaces the key that signs tokens, which ends all tokens. Changes nothing unless the current key is `old`.
+    /// Replaces the token signing key, which revokes all tokens. Has no effect unless the current key is `old`.
     ReplaceKey { old: Hidden<[u8; 32]>, new: Hidden<[u8; 32]> },
 }
 
 impl Accounts {
-    /// Carries out a change, or nothing of it.
+    /// Applies a change atomically.
     pub(crate) fn change(&mut self, change: AccountChange) -> Result<(), AccountRefusal> {
         let adds = matches!(
             change,
@@ -66,7 +66,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// Returns whether anything has changed.
+    /// Applies a change without updating the revision or the derived fields. Returns true if anything changed.
     fn carry_out(&mut self, change: AccountChange) -> Result<bool, AccountRefusal> {
         let next = self.revision + 1;
         match change {
@@ -86,7 +86,7 @@ impl Accounts {
             }
             AccountChange::SetPassword { name, password } => {
                 let user = self.user(&name)?;
-                // A user that had none continues without one.
+                // A user that was created without a password stays without a password.
                 user.password = user.password.is_some().then_some(password);
                 user.since = next;
             }
@@ -136,7 +136,7 @@ impl Accounts {
         Ok(is_new)
     }
 
-    /// Refuses to remove what the accounts are administered with, while they count.
+    /// Rejects the removal of the user `root` or of its role while authentication is enabled.
     fn protect_root(&self, is_removed: bool) -> Result<(), AccountRefusal> {
         if is_removed && self.is_enabled() { Err(AccountRefusal::RootNeeded) } else { Ok(()) }
     }
@@ -145,7 +145,7 @@ impl Accounts {
         self.users.get_mut(name).ok_or(AccountRefusal::NoUser)
     }
 
-    /// Gathers what each user may do. Call it after every change of users and roles.
+    /// Recomputes each user's permitted ranges and the size estimate. Must be called after every change to users or roles.
     pub(crate) fn derive(&mut self) {
         let permission = |(key, end): &(Bytes, Bytes)| key.len() + end.len() + ITEM_BYTES;
         let role = |(name, role): (&String, &Role)| {

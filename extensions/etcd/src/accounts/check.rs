@@ -1,30 +1,30 @@
-//! [`Caller`]: on whose behalf a request is carried out, and whether it may.
+//! [`Caller`], the identity behind a request, and the authorization checks.
 
 use coordination::{Command, KeyRange, LeaseId, Store, Touch, Transaction};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{AccountRefusal, Accounts, ROOT, User};
 
-/// On whose behalf a request is carried out.
+/// The identity on whose behalf a request is executed.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are what their names say")]
 pub enum Caller {
-    /// It did not say who it is.
+    /// An anonymous client, without a token or a user certificate.
     #[default]
     Nobody,
-    /// This user, by the password that was set in that revision of the accounts.
+    /// A user who logged in with a password. `since` is the revision of the accounts at which that password was set.
     Password { user: String, since: u64 },
-    /// This user, by a certificate.
+    /// A user identified by a client certificate.
     Certificate { user: String },
-    /// It has a token, which is not valid or no longer.
+    /// An unauthenticated client whose token is invalid or has expired.
     Stranger,
-    /// The server itself: for the time of leases, the end of the history, and places in queues that were given up.
+    /// The server itself, which advances lease time, compacts the history and deletes the keys of abandoned lock requests.
     Server,
 }
 
 impl Accounts {
-    /// The user whose permissions decide; `None` if the caller may do everything.
+    /// Returns the user whose permissions restrict `caller`, or `None` if the caller is unrestricted.
     fn asking(&self, caller: &Caller) -> Result<Option<&User>, AccountRefusal> {
         if !self.is_enabled() {
             return Ok(None);
@@ -35,7 +35,7 @@ impl Accounts {
             Caller::Stranger => return Err(AccountRefusal::InvalidToken),
             Caller::Certificate { user } => self.users.get(user).ok_or(AccountRefusal::Denied)?,
             Caller::Password { user, since } => {
-                // No member writes a token for a user without a password, so such a token is forged.
+                // Members never issue a token for a user without a password, so such a token is forged.
                 let user =
                     self.users.get(user).filter(|user| user.since == *since && user.password.is_some());
                 user.ok_or(AccountRefusal::InvalidToken)?
@@ -44,7 +44,7 @@ impl Accounts {
         Ok(Some(user).filter(|user| !user.roles.contains(ROOT)))
     }
 
-    /// Whether a caller with an account asks, if one is needed.
+    /// Checks that the caller is authenticated, if authentication is enabled.
     pub(crate) fn check_known(&self, caller: &Caller) -> Result<(), AccountRefusal> {
         self.asking(caller).map(drop)
     }
@@ -57,7 +57,7 @@ impl Accounts {
         permit(self.asking(caller)?.is_none_or(|user| user.reads.cover(range)))
     }
 
-    /// A caller that may read all keys of a lease may see them.
+    /// Checks that the caller may read all keys attached to `leases`.
     pub(crate) fn check_leases(
         &self,
         caller: &Caller,
@@ -69,7 +69,7 @@ impl Accounts {
         permit(keys.all(|key| user.reads.cover(&key.into())))
     }
 
-    /// A user sees its own roles.
+    /// Checks that the caller may list the roles of the user `name`. Every user may list its own roles.
     pub(crate) fn check_user_shown(&self, caller: &Caller, shown: &str) -> Result<(), AccountRefusal> {
         match caller {
             Caller::Password { user, .. } | Caller::Certificate { user } if user == shown => {
@@ -79,12 +79,12 @@ impl Accounts {
         }
     }
 
-    /// A user sees what its own roles permit.
+    /// Checks that the caller may list the permissions of `role`. Every user may do so for its own roles.
     pub(crate) fn check_role_shown(&self, caller: &Caller, role: &str) -> Result<(), AccountRefusal> {
         permit(self.asking(caller)?.is_none_or(|user| user.roles.contains(role)))
     }
 
-    /// Whether the caller may see the answer to a transaction, and make its changes.
+    /// Checks that the caller may perform all reads and writes of a transaction.
     pub(crate) fn check_transaction(
         &self,
         caller: &Caller,
@@ -94,14 +94,14 @@ impl Accounts {
         permit(self.asking(caller)?.is_none_or(|user| user.may(transaction, store)))
     }
 
-    /// Whether the caller may have this carried out. `store` is the one that it would change.
+    /// Checks that the caller may apply `command` to `store`.
     pub(crate) fn check(
         &self,
         caller: &Caller,
         command: &Command,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        // It only lets time pass.
+        // These commands only advance time.
         if matches!(command, Command::Tick | Command::Elapsed { .. }) {
             return Ok(());
         }
@@ -121,13 +121,13 @@ impl User {
         transaction.touches().all(|touch| match touch {
             Touch::Read(range) => self.reads.cover(&range),
             Touch::Write(range) => self.writes.cover(&range),
-            // A caller that cannot end a lease gives it no keys either.
+            // Attaching a key to a lease requires the permission to revoke the lease.
             Touch::Attach(lease) => self.may_end(lease, store),
             _ => false,
         })
     }
 
-    /// Whether it may delete all keys of the lease.
+    /// Returns true if the user may delete all keys attached to the lease.
     fn may_end(&self, lease: LeaseId, store: &Store) -> bool {
         let keys = store.lease(lease).map(|lease| lease.keys);
         keys.into_iter().flatten().all(|key| self.writes.cover(&key.into()))

@@ -1,10 +1,10 @@
-//! [`Hidden`]: a value that no log line shows.
+//! [`Hidden`]: a secret value that is redacted in logs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A value that no log line shows.
+/// A secret value, which `Debug` output redacts.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hidden<T>(pub T);
 

@@ -1,4 +1,4 @@
-//! [`Accounts`]: users with their passwords and roles, and what the roles permit. They are replicated, so all members check alike.
+//! [`Accounts`]: users, roles and permissions. They are part of the replicated state, so all members authorize requests identically.
 
 mod account_list;
 mod change;
@@ -19,41 +19,41 @@ pub use hidden::Hidden;
 use ranges::Ranges;
 pub use refusal::AccountRefusal;
 
-/// The user that administers the others, and the role that permits everything.
+/// Name of the administrator, and of the role that permits everything.
 pub(crate) const ROOT: &str = "root";
 
-/// Users with their passwords and roles, and what the roles permit.
+/// The replicated users, roles and permissions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Accounts {
-    /// Signs the tokens of users. `None` while nobody needs an account.
+    /// The token signing key. `None` while authentication is disabled.
     key: Option<Hidden<[u8; 32]>>,
-    /// Grows with each change.
+    /// Incremented by each change.
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Role>,
-    /// Roughly what all this takes in a snapshot: derived from it.
+    /// Estimated size of the accounts in a snapshot. Derived from the other fields.
     #[serde(skip)]
     bytes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct User {
-    /// Its hash. Without one, only a certificate proves who it is.
+    /// The bcrypt hash of the password. `None` if the user can authenticate only with a certificate.
     password: Option<Hidden<String>>,
-    /// The revision in which the password was set.
+    /// The revision at which the password was set.
     since: u64,
     roles: BTreeSet<String>,
-    /// What all its roles together permit: derived from them.
+    /// The ranges that the user's roles permit to read and to write. Derived from `roles`.
     #[serde(skip)]
     reads: Ranges,
     #[serde(skip)]
     writes: Ranges,
 }
 
-/// What is permitted, by key and `range_end` as the administrator gave them.
+/// The permissions of a role, by `key` and `range_end` as they were granted.
 type Role = BTreeMap<(Bytes, Bytes), Access>;
 
-/// What may be done with keys.
+/// The kind of access that a permission grants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "their names say it all")]
 pub enum Access {
@@ -68,13 +68,12 @@ impl Default for Accounts {
     }
 }
 
-/// Reading.
 impl Accounts {
     pub(crate) const fn is_enabled(&self) -> bool {
         self.key.is_some()
     }
 
-    /// Whether there never was a user or a role.
+    /// Returns true if no user or role was ever added.
     pub(crate) const fn is_untouched(&self) -> bool {
         self.revision == 1
     }
@@ -95,7 +94,7 @@ impl Accounts {
         self.roles.keys().cloned().collect()
     }
 
-    /// The hash of the user's password, and since when it counts.
+    /// Returns the user's password hash, and the revision at which the password was set.
     pub(crate) fn password(&self, user: &str) -> Option<(&Hidden<String>, u64)> {
         let user = self.users.get(user)?;
         Some((user.password.as_ref()?, user.since))
@@ -106,7 +105,7 @@ impl Accounts {
         Ok(user.roles.iter().cloned().collect())
     }
 
-    /// What a role permits: key, `range_end` and access.
+    /// Returns the permissions of a role, as `key`, `range_end` and access.
     pub(crate) fn permissions(&self, role: &str) -> Result<Vec<(Bytes, Bytes, Access)>, AccountRefusal> {
         let permissions = self.roles.get(role).ok_or(AccountRefusal::NoRole)?;
         if role == ROOT {

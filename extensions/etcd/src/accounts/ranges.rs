@@ -1,4 +1,4 @@
-//! [`Ranges`]: all keys that a user may read, or write.
+//! [`Ranges`]: the set of keys that a user may read or write.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -6,8 +6,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use bytes::Bytes;
 use coordination::KeyRange;
 
-/// Keys, as ranges between which others lie. So whatever is covered at all is covered by one of them. Each has its first key, and the first
-/// one behind it, if there is one.
+/// A set of keys, as a map from the inclusive start of each range to its exclusive end (`None` if unbounded).
+/// Overlapping and adjacent ranges are merged, so a range that is covered at all is covered by a single entry.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Ranges(BTreeMap<Bytes, Option<Bytes>>);
 
@@ -21,7 +21,7 @@ impl Ranges {
             start = first.clone();
             end = later(end, behind.clone());
         }
-        // What begins within the new range becomes part of it, and may reach further ones.
+        // Merge the ranges that start within the new range. Each merge may extend it over further ranges.
         while let Some((next, _)) = self.0.range::<[u8], _>((Included(&start[..]), Unbounded)).next()
             && reaches(end.as_ref(), next)
         {
@@ -47,7 +47,7 @@ impl Ranges {
     }
 }
 
-/// Whether no key lies between a range that ends there and one that begins with this key.
+/// Returns true if a range with the exclusive `end` overlaps or adjoins a range that starts at `key`.
 fn reaches(end: Option<&Bytes>, key: &Bytes) -> bool {
     end.is_none_or(|end| end >= key)
 }
@@ -63,7 +63,7 @@ mod tests {
 
     use super::*;
 
-    /// All keys of up to three letters: enough to see each gap between ranges whose ends have two, and one letter more than those use.
+    /// Returns all keys of up to 3 bytes from 0 to 3. Range bounds have up to 2 bytes from 0 to 2, so every gap contains such a key.
     fn keys() -> Vec<Vec<u8>> {
         let longer = |keys: &[Vec<u8>]| -> Vec<Vec<u8>> {
             keys.iter().flat_map(|key| [0, 1, 2, 3].map(|letter| [&key[..], &[letter]].concat())).collect()
@@ -101,7 +101,7 @@ mod tests {
     }
 
     proptest! {
-        /// Beside a model that looks at each key by itself.
+        /// Compares with a model that checks each key separately.
         #[test]
         fn a_range_is_covered_if_each_of_its_keys_is(ranges in vec(range(), 0..6), asked in range()) {
             let is_permitted = |key: &Vec<u8>| ranges.iter().any(|range| range.contains(key));

@@ -1,38 +1,38 @@
-//! [`AccountRefusal`]: why a caller may not do what it asks for, or an account cannot be changed.
+//! [`AccountRefusal`]: the errors of authorization and of account changes.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a caller may not do what it asks for, or an account cannot be changed. Every replica gives the same one.
+/// The reason why a request is not authorized or an account change is rejected. Every replica returns the same reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AccountRefusal {
-    /// The caller did not say who it is.
+    /// The caller is anonymous, or the user name is empty.
     NoName,
-    /// The caller's token has ended, or its user or password has changed.
+    /// The caller's token has expired, or its user or password has changed.
     InvalidToken,
-    /// The caller's roles do not permit it.
+    /// The caller's roles do not permit the request.
     Denied,
-    /// Accounts cannot be required without the user `root`.
+    /// Authentication cannot be enabled without the user `root`.
     NoRootUser,
-    /// Accounts cannot be required while `root` lacks the role of that name.
+    /// Authentication cannot be enabled while the user `root` lacks the role `root`.
     RootLacksRole,
-    /// Nobody could administer the accounts any more.
+    /// The change would leave the accounts without an administrator.
     RootNeeded,
-    /// There is no room for more users, roles or permissions.
+    /// The size limit for users, roles and permissions is reached.
     TooMany,
-    /// There is such a user.
+    /// The user already exists.
     UserExists,
-    /// There is no such user.
+    /// The user does not exist.
     NoUser,
-    /// There is such a role.
+    /// The role already exists.
     RoleExists,
-    /// A role needs a name.
+    /// The role name is empty.
     UnnamedRole,
-    /// There is no such role.
+    /// The role does not exist.
     NoRole,
     /// The user does not have this role.
     RoleNotGranted,
-    /// A permission has a key, and does not end before it.
+    /// The permission's key is empty, or its `range_end` is not above the key.
     InvalidRange,
     /// The role does not have this permission.
     PermissionNotGranted,

@@ -1,7 +1,7 @@
 //! The field `hashedPassword` of the requests `UserAdd` and `UserChangePassword`.
 //!
 //! The generated requests are public structs, so a new field would break programs that construct them. These calls are therefore decoded
-//! here, and the field travels beside the generated request as a [`HashedPassword`].
+//! here, and the field is passed as a [`HashedPassword`] in the extensions of the generated request.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -24,12 +24,12 @@ use crate::wire::{
     UserAddOptions,
 };
 
-/// A bcrypt hash in base64, as a client sent it. It is not empty.
+/// A non-empty bcrypt hash in base64, as the client sent it.
 #[derive(Clone)]
 pub(super) struct HashedPassword(String);
 
 impl HashedPassword {
-    /// The hash. Anything else is refused, because the user could never log in with it.
+    /// Returns the decoded hash. Rejects anything but a bcrypt hash, because the user could never log in with it.
     pub(super) fn decode(self) -> Result<Hidden<String>, Status> {
         let hash = STANDARD.decode(self.0).ok().and_then(|hash| String::from_utf8(hash).ok());
         hash.filter(|hash| hash.parse::<HashParts>().is_ok()).map(Hidden).ok_or_else(|| {
@@ -38,7 +38,7 @@ impl HashedPassword {
     }
 }
 
-/// An [`AuthUserAddRequest`] with all its fields.
+/// An [`AuthUserAddRequest`] including `hashedPassword`.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct UserAdd {
@@ -52,7 +52,7 @@ pub(crate) struct UserAdd {
     hashed_password: String,
 }
 
-/// An [`AuthUserChangePasswordRequest`] with all its fields.
+/// An [`AuthUserChangePasswordRequest`] including `hashedPassword`.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct UserChangePassword {
@@ -96,7 +96,7 @@ fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
     request
 }
 
-/// Answers a call whose request is an `M`.
+/// Handles a unary call with a request of type `M`.
 pub(crate) async fn answer<M>(member: Member, call: hyper::Request<Incoming>) -> hyper::Response<Body>
 where
     M: Message + Default + 'static,

@@ -1,4 +1,4 @@
-//! The service Auth: users, their roles, and what these permit.
+//! etcd's Auth service: logins, users, roles and permissions.
 
 pub(crate) mod hashed_password;
 mod signing_key;
@@ -33,7 +33,7 @@ use crate::wire::{
 use hashed_password::HashedPassword;
 use token::{Claims, Token};
 
-/// Answers with the header of a change.
+/// Proposes an account change, and returns a response that has only a header.
 macro_rules! changed {
     ($answer:ident, $member:expr, $change:expr) => {
         Ok(Response::new($answer { header: $member.change_accounts($change).await? }))
@@ -220,15 +220,15 @@ impl Member {
         }
     }
 
-    /// The accounts, linearizably, and a header for what is said of them.
+    /// Reads the accounts linearizably, and returns them with a response header.
     async fn accounts_now(&self) -> Result<(Arc<Accounts>, Option<ResponseHeader>), Status> {
         let look = |state: &crate::State| (state.accounts.clone(), state.store.contents().revision());
         let (accounts, revision) = self.read(ReadLevel::Linearizable, look).await?;
         Ok((accounts, self.header(revision)))
     }
 
-    /// The hash to store for a new password, if the caller may set passwords. That is checked again when the change is applied. As in
-    /// etcd, a plain password takes precedence over a hashed password.
+    /// Returns the hash to store for a new password, if the caller may set passwords. The permission is checked again when the change is
+    /// applied. As in etcd, a plain password takes precedence over a hashed password.
     async fn hash(&self, password: String, hashed: Option<HashedPassword>) -> Result<Hidden<String>, Status> {
         self.accounts_now().await?.0.check_root(self.caller()).map_err(of_account)?;
         match hashed {
@@ -240,9 +240,9 @@ impl Member {
         }
     }
 
-    /// Returns a token for the user.
+    /// Verifies the password and returns a token for the user.
     async fn log_in(&self, name: String, password: String) -> Result<String, Status> {
-        // Behind it, this member knows the accounts and the time.
+        // Once the tick is applied, this member's accounts and log time are current.
         self.execute(Command::Store(coordination::Command::Tick)).await?;
         let accounts = self.accounts();
         if !accounts.is_enabled() {
@@ -258,20 +258,20 @@ impl Member {
         let lifetime_ms = u64::try_from(self.token_lifetime().as_millis()).unwrap_or(u64::MAX);
         let ends_ms = self.feeds().log_time().0.saturating_add(lifetime_ms);
         let claims = Claims { user: name, since, revision: accounts.revision(), ends_ms };
-        // Another key, if accounts were switched off and on meanwhile, makes a token that is refused; then clients log in again.
+        // If authentication was disabled and enabled again meanwhile, the key differs. The token is then rejected, and the client logs in again.
         claims
             .sign(self.node().cluster().as_str(), &accounts)
             .ok_or_else(|| of_account(AccountRefusal::InvalidToken))
     }
 
-    /// On whose behalf a request comes, by its token or the name in the client's certificate.
+    /// Returns the caller that a request's token identifies or, without a token, the user named in the client certificate.
     pub(crate) async fn identify(&self, token: Option<&[u8]>, certificate: Option<&str>) -> Caller {
         let Some(token) = token else {
             return certificate.map_or(Caller::Nobody, |user| Caller::Certificate { user: user.to_owned() });
         };
         let token = Token::parse(token.strip_prefix(b"Bearer ").unwrap_or(token));
         if token.as_ref().is_some_and(|token| token.revision() > self.accounts().revision()) {
-            // Another member has written it, and this one is behind. If it can't catch up, the token is judged by what is known here.
+            // Another member issued the token, and this member lags. If it cannot catch up, the token is verified against the local state.
             let _ = self.read(ReadLevel::Linearizable, |_| ()).await;
         }
         let Ok(Some(accounts)) = self.accounts_for_tokens().await else { return Caller::Stranger };

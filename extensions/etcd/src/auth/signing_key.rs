@@ -15,7 +15,7 @@ use crate::accounts::{AccountChange, Accounts, Caller, Hidden};
 use crate::member::{LOCAL, Member};
 use crate::state::Command;
 
-/// The random bytes of a key. The tag fills the rest.
+/// Number of random bytes in a key. The tag fills the rest.
 const RANDOM_BYTES: usize = 24;
 
 /// Generates a random key for this cluster.
@@ -32,13 +32,13 @@ fn with_tag(mut key: [u8; 32], cluster: &str) -> [u8; 32] {
     key
 }
 
-/// The key of these accounts, if it was not generated for this cluster.
+/// Returns the signing key of `accounts` if it was not generated for `cluster`.
 fn inherited(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
     accounts.key().copied().filter(|key| with_tag(*key, cluster) != *key)
 }
 
 impl Member {
-    /// The accounts whose key verifies tokens. `None` if no token is valid, because the key must be replaced first.
+    /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the key must be replaced first.
     pub(super) async fn accounts_for_tokens(&self) -> Result<Option<Arc<Accounts>>, Status> {
         let (accounts, cluster) = (self.accounts(), self.node().cluster());
         if inherited(&accounts, cluster.as_str()).is_none() {
@@ -49,7 +49,7 @@ impl Member {
         Ok(Some(accounts).filter(|accounts| !can_replace || inherited(accounts, cluster.as_str()).is_none()))
     }
 
-    /// The accounts whose key signs tokens. Replaces an inherited key first.
+    /// Returns the accounts whose key signs tokens. Replaces an inherited key first.
     pub(super) async fn accounts_for_signing(&self) -> Result<Arc<Accounts>, Status> {
         if let Some(accounts) = self.accounts_for_tokens().await? {
             return Ok(accounts);

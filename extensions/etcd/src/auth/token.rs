@@ -1,4 +1,4 @@
-//! [`Token`]: what a client shows instead of its password. Every member can check it, and none has to remember it.
+//! [`Token`]: the credential that a client sends after its login. Tokens are stateless, so every member can verify them.
 
 use std::fmt::Write;
 
@@ -10,10 +10,10 @@ use sha2::Sha256;
 
 use crate::accounts::{Accounts, Caller};
 
-/// The bytes of a proof.
+/// Length of a token's HMAC-SHA256 signature.
 const PROOF_BYTES: usize = 32;
 
-/// What a client shows instead of its password: what it claims, and a proof that a member wrote it.
+/// A parsed token: its claims, its signature, and the encoded claims that the signature covers.
 #[derive(Debug)]
 pub(crate) struct Token {
     claims: Claims,
@@ -24,16 +24,16 @@ pub(crate) struct Token {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Claims {
     pub(crate) user: String,
-    /// When its password was set, by the revision of the accounts.
+    /// The revision of the accounts at which the user's password was set.
     pub(crate) since: u64,
-    /// That of the accounts when this was written. A member that is behind it catches up before it judges.
+    /// The revision of the accounts when the token was issued. A member with an older revision catches up before it verifies the token.
     pub(crate) revision: u64,
-    /// It is not valid after this time of the log.
+    /// The log time after which the token has expired.
     pub(crate) ends_ms: u64,
 }
 
 impl Claims {
-    /// The token, as text; `None` while nobody needs one.
+    /// Returns the signed token in hexadecimal, or `None` while authentication is disabled.
     pub(crate) fn sign(&self, cluster: &str, accounts: &Accounts) -> Option<String> {
         let mut claims = BytesMut::new();
         self.encode(&mut claims).ok()?;
@@ -47,7 +47,7 @@ impl Claims {
 }
 
 impl Token {
-    /// Reads what a client sent. Nothing of it is proven yet.
+    /// Parses a token without verifying its signature.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let digit = |digit: u8| char::from(digit).to_digit(16);
         let byte = |pair: &[u8]| u8::try_from(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?).ok();
@@ -63,7 +63,7 @@ impl Token {
         self.claims.revision
     }
 
-    /// Whose it is. Whether the user is still there, with the same password, is checked along with each request.
+    /// Verifies the signature and the expiry, and returns the caller. Each request later checks that the user and its password are unchanged.
     pub(crate) fn caller(self, cluster: &str, accounts: &Accounts, now: LogTime) -> Caller {
         let Some(key) = accounts.key() else { return Caller::Nobody };
         let is_ours = proof(cluster, key, &self.signed).verify_slice(&self.proof).is_ok();
@@ -74,7 +74,7 @@ impl Token {
     }
 }
 
-/// The proof covers the cluster's name, so a token is valid in no cluster of another name, even if that has the same key.
+/// Computes the HMAC of `claims`. It covers the cluster name, so a cluster with another name rejects the token even if it has the same key.
 fn proof(cluster: &str, key: &[u8; 32], claims: &[u8]) -> Hmac<Sha256> {
     let mut proof = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     proof.update(&(cluster.len() as u64).to_le_bytes());

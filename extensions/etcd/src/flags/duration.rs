@@ -1,11 +1,11 @@
-//! Durations in the form that etcd's flags have: `1h30m`, `500ms`.
+//! Parses durations in Go's syntax, which etcd's flags use: `1h30m`, `500ms`.
 
 use std::time::Duration;
 
 const UNITS: [(&str, f64); 7] =
     [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
 
-/// The duration, if it is one: numbers, each with its unit.
+/// Parses a sequence of numbers with units. Returns `None` for invalid input.
 pub(super) fn duration(text: &str) -> Option<Duration> {
     let (mut rest, mut all) = (text, Duration::ZERO);
     while !rest.is_empty() {

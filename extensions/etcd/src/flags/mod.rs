@@ -1,4 +1,4 @@
-//! etcd's flags, as people type them: with one dash or two, with `=` or a space, or as variables such as `ETCD_NAME`.
+//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`.
 
 mod duration;
 mod settings;
@@ -18,28 +18,28 @@ use tracing::Level;
 #[derive(Clone, Default, Debug)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
-    /// What to tell the operator: flags without an effect here.
+    /// Warnings about ignored flags, to be logged at startup.
     pub notes: Vec<String>,
 }
 
-/// What the program was asked to do.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Asked {
-    /// To run one member.
+    /// Run 1 member.
     Member(Flags),
-    /// To run three members on this machine.
+    /// Run 3 members on this machine.
     Local(Flags),
-    /// To begin a new cluster with this snapshot.
+    /// Initialize a member of a new cluster from this snapshot file.
     Restore(PathBuf, Flags),
-    /// To print this.
+    /// Print this text: the help or the version.
     Text(String),
 }
 
 impl Asked {
-    /// Reads the arguments behind the program's name, and the environment.
+    /// Parses the arguments after the program name, and the environment.
     ///
     /// # Errors
-    /// A sentence that names the flag and says what to do.
+    /// A message that names the flag and the remedy.
     pub fn read(
         arguments: impl IntoIterator<Item = String>,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -71,7 +71,7 @@ impl Asked {
             })?;
             let value = match value {
                 Some(value) => value,
-                // As in etcd, a switch takes no word of its own.
+                // As in etcd, a boolean flag does not consume the next argument.
                 None if entry.is_switch => "true".to_owned(),
                 None => arguments.next().ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
             };
@@ -85,7 +85,7 @@ impl Asked {
                     flags.set(entry, value.trim(), &variable)?;
                 }
                 Some(_) => {}
-                // Kubernetes sets such variables for a service called etcd, so a stranger is no reason to stop.
+                // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
                 None => flags.notes.push(format!("{variable} names no flag, and is ignored")),
             }
         }
@@ -97,12 +97,12 @@ impl Asked {
     }
 }
 
-/// What Go takes for false.
+/// Returns true if Go parses `value` as the boolean `false`.
 fn is_off(value: &str) -> bool {
     matches!(value, "0" | "f" | "F" | "false" | "FALSE" | "False")
 }
 
-/// What Go takes for true.
+/// Returns true if Go parses `value` as the boolean `true`.
 fn is_on(value: &str) -> bool {
     matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
@@ -112,7 +112,7 @@ fn version() -> String {
 }
 
 impl Flags {
-    /// `given_as` is how the operator wrote the flag.
+    /// Records a flag's value, warns about it or rejects it. `given_as` is the operator's spelling, for messages.
     fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
         let is_off = value.is_empty() || entry.is_switch && is_off(value);
         match entry.effect {
@@ -131,7 +131,7 @@ impl Flags {
         Ok(())
     }
 
-    /// The value given, or the default. An empty one counts as not given, as charts write them.
+    /// Returns a flag's value or its default. An empty value counts as absent, because Helm charts write such values.
     fn value(&self, name: &str) -> &str {
         let default = || match table::find(name).map(|entry| entry.effect) {
             Some(Effect::Some { default, .. }) => default,
@@ -148,8 +148,10 @@ impl Flags {
         is_on(self.value(name))
     }
 
+    /// Returns the level of `--log-level`.
+    ///
     /// # Errors
-    /// A sentence that says which levels there are.
+    /// A message that lists the valid levels.
     pub fn log_level(&self) -> Result<Level, String> {
         let level = self.value("log-level");
         match level.to_ascii_lowercase().as_str() {
@@ -160,7 +162,7 @@ impl Flags {
         }
     }
 
-    /// The same flags with another value for one.
+    /// Returns these flags with `name` set to `value`.
     #[must_use]
     fn with(mut self, name: &'static str, value: String) -> Self {
         debug_assert!(TABLE.iter().any(|entry| entry.name == name));

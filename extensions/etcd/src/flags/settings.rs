@@ -1,4 +1,4 @@
-//! [`Settings`]: what the flags mean for one member.
+//! [`Settings`]: the validated configuration of 1 member, derived from the flags.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -11,26 +11,26 @@ use super::Flags;
 use super::duration::duration;
 use super::url::{address, is_encrypted, list};
 
-/// How often the members compare digests of their states. The store carries its digest along, so that costs an entry of each member.
+/// Interval at which the members compare state digests. The store updates its digest incrementally, so a comparison costs 1 entry per member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
-/// How much log lies between two snapshots: four times the usual, because each one writes all keys and their history.
+/// Amount of log between snapshots: 4 times the default, because each snapshot writes all keys and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 
-/// What the flags mean for one member.
+/// The validated configuration of 1 member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What it tells the others.
+    /// The name and URLs that the member publishes.
     pub told: Announcement,
     pub data: PathBuf,
     pub engine: EngineChoice,
     pub ports: Vec<Port>,
     pub tls: Option<TlsFiles>,
-    /// Where it accepts the other members.
+    /// The listen address for peers.
     pub peer_address: String,
-    /// The file with the secret that they share.
+    /// The file with the secret that all members share.
     pub peer_secret: Option<PathBuf>,
-    /// Their certificates, if they encrypt.
+    /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsFiles>,
     pub origin: Origin,
     pub timing: NodeConfig,
@@ -38,7 +38,7 @@ pub struct Settings {
     pub retention: Option<Retention>,
 }
 
-/// Where it accepts clients.
+/// A port for clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Port {
     pub address: String,
@@ -46,18 +46,18 @@ pub struct Port {
     pub offer: Offer,
 }
 
-/// The certificates of the ports for clients.
+/// The TLS files of the client ports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The authority that signs the certificates of clients, if they need one.
+    /// The authority that signs client certificates, if these are required.
     pub authority: Option<PathBuf>,
-    /// These certificates name users.
+    /// Whether the common name of a client certificate identifies a user.
     pub names_users: bool,
 }
 
-/// The certificates of the port for members.
+/// The TLS files of the peer port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerTlsFiles {
     pub certificate: PathBuf,
@@ -66,14 +66,14 @@ pub struct PeerTlsFiles {
     pub authority: PathBuf,
 }
 
-/// How a member came into being. Its first start decides; later ones find it in its folder.
+/// A member's identity and initial cluster. Taken from the flags at the first start, and from `origin.json` at later starts.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Origin {
     pub cluster: String,
     pub id: NodeId,
-    /// It waits to be added to a cluster, instead of founding one.
+    /// Whether the member joins an existing cluster instead of bootstrapping a new cluster.
     pub joins: bool,
-    /// The members that it knows of, itself included, with their addresses.
+    /// The members in `--initial-cluster`, including this member, with their addresses.
     pub members: Vec<(NodeId, String)>,
 }
 
@@ -99,8 +99,10 @@ impl FromStr for EngineChoice {
 }
 
 impl Settings {
+    /// Validates the flags and derives the settings.
+    ///
     /// # Errors
-    /// A sentence that names the flag and says what to do.
+    /// A message that names the flag and the remedy.
     pub fn of(flags: &Flags) -> Result<Self, String> {
         let name = flags.value("name").to_owned();
         let client_listeners = list("listen-client-urls", flags.value("listen-client-urls"))?;
@@ -141,10 +143,10 @@ impl Settings {
         })
     }
 
-    /// Three members on this machine, on the ports of etcd's own example.
+    /// Returns the settings of 3 members on this machine, with the ports of etcd's own example.
     ///
     /// # Errors
-    /// As [`of`](Self::of).
+    /// A message that names the flag and the remedy.
     pub fn local(flags: &Flags) -> Result<Vec<Self>, String> {
         let ports = [("n1", 2379), ("n2", 22_379), ("n3", 32_379)];
         let cluster = ports.map(|(name, port)| format!("{name}=http://127.0.0.1:{}", port + 1)).join(",");
@@ -216,7 +218,7 @@ fn timing(flags: &Flags) -> Result<NodeConfig, String> {
         .compare_every_entries(COMPARED_EVERY_ENTRIES)
         .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
-        // As long as etcd's clients are used to wait.
+        // etcd's request timeout, which its clients expect.
         .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
     config.check().map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;
     Ok(config)

@@ -1,24 +1,24 @@
-//! [`TABLE`]: every flag of etcd, and what it does here.
+//! [`TABLE`]: every flag of etcd, and its effect in this server.
 
 use std::fmt::Write;
 
-/// A flag.
+/// The definition of a flag.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) name: &'static str,
-    /// It needs no value.
+    /// Whether the flag is boolean, and so needs no value.
     pub(super) is_switch: bool,
     pub(super) effect: Effect,
 }
 
-/// What a flag does here.
+/// The effect of a flag in this server.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
-    /// What it is for, and its default.
+    /// The flag is supported.
     Some { default: &'static str, help: &'static str },
-    /// Nothing, for this reason. Charts and unit files may go on setting it.
+    /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
     None(&'static str),
-    /// It cannot be had. What to do instead.
+    /// The flag is rejected, with this remedy.
     Refused(&'static str),
 }
 
@@ -207,7 +207,7 @@ pub(super) const TABLE: &[Entry] = &[
     refused_switch("force-new-cluster", "see docs/recovery.md for what to do when a majority is lost"),
 ];
 
-/// A flag by its name. Those that were experiments once have two names.
+/// Looks up a flag by name, with or without the prefix `experimental-`.
 pub(super) fn find(name: &str) -> Option<&'static Entry> {
     let name = name.strip_prefix("experimental-").unwrap_or(name);
     TABLE.iter().find(|entry| entry.name == name)

@@ -1,4 +1,4 @@
-//! The flags, as people, charts and unit files write them.
+//! Tests of flag parsing, with the spellings that people, Helm charts and unit files use.
 
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
-//! URLs of members, as people type them.
+//! Parses and normalizes the URLs in flags.
 
 use quorate::Address;
 
-/// A list of URLs, separated by commas.
+/// Parses a comma-separated list of URLs, and normalizes each.
 ///
 /// # Errors
-/// A sentence that names the flag and the URL.
+/// A message that names the flag and the URL.
 pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
     let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
     let urls = urls.map(|url| normal(url).map_err(|problem| format!("--{flag}: {problem}")));
@@ -16,7 +16,7 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
     Ok(urls)
 }
 
-/// The form that all members use: they compute each other's ids from it.
+/// Normalizes a URL. All members must agree on the result, because they derive member IDs from it.
 fn normal(url: &str) -> Result<String, String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = scheme.to_ascii_lowercase();
@@ -29,7 +29,7 @@ fn normal(url: &str) -> Result<String, String> {
     Ok(format!("{scheme}://{}", address.to_string().to_ascii_lowercase()))
 }
 
-/// The host and port of a URL in its normal form.
+/// Returns the host and port of a normalized URL.
 pub(super) fn address(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, address)| address)
 }

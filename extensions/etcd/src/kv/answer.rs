@@ -1,4 +1,4 @@
-//! Translates the store's answers.
+//! Converts the store's results into etcd's responses.
 
 use coordination::{KeyValue, OperationAnswer, RangeAnswer, Revision, TransactionAnswer};
 
@@ -8,7 +8,7 @@ use crate::wire::{
     self, DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 
-/// A key as messages have it. The value is shared, not copied.
+/// Converts a key-value pair into its protobuf message, without copying the value.
 pub(crate) fn pair(pair: KeyValue) -> wire::KeyValue {
     wire::KeyValue {
         key: pair.key,
@@ -58,16 +58,16 @@ fn is_change(answer: &OperationAnswer) -> bool {
     }
 }
 
-/// The answers of a transaction, each with the revision that it saw.
+/// Converts the flat list of a transaction's results into nested responses, each with the revision that its operation saw.
 struct Answers {
     left: std::vec::IntoIter<OperationAnswer>,
     at: Revision,
-    /// That of the transaction's own changes.
+    /// The revision of the transaction's own writes.
     last: Revision,
 }
 
 impl Answers {
-    /// Those of one transaction, which are the next `count`; inner ones are followed by their own.
+    /// Converts the next `count` results, which belong to 1 transaction. A nested transaction's result is followed by those of its operations.
     fn take(&mut self, count: usize) -> Vec<ResponseOp> {
         let mut responses = Vec::new();
         let end = self.left.len().saturating_sub(count);
@@ -87,7 +87,7 @@ impl Answers {
                     succeeded,
                     responses: self.take(answers as usize),
                 }),
-                // The store may learn to do more than etcd's clients can ask for.
+                // The store may gain operations that etcd's clients cannot request.
                 _ => continue,
             };
             responses.push(ResponseOp { response: Some(response) });

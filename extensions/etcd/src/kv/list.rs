@@ -1,5 +1,5 @@
-//! The method Range. Its answer is one message, which is encoded piece by piece as the client takes it: so a list neither doubles the memory,
-//! nor holds up others while it is encoded.
+//! The method `KV.Range`. Its response is 1 message, which is encoded in chunks as the client reads it. A large response therefore
+//! neither doubles the memory use nor blocks other requests during encoding.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use crate::status::{of_account, of_refusal, too_many_requests};
 use crate::wire::range_request::SortTarget;
 use crate::wire::{RangeRequest, RangeResponse};
 
-/// The number of the field `kvs` of the answer.
+/// Field number of `RangeResponse.kvs`.
 const KVS: u32 = 2;
 
-/// Answers a call of Range.
+/// Handles a `Range` call.
 pub(crate) async fn answer(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
     let mut messages = pieces::requests(call);
     let request = pieces::first(&mut messages).await?;
-    // A request that is dropped before its end would be reset.
+    // Dropping the request stream before its end would reset the HTTP/2 stream.
     messages.trailers().await?;
     Ok(pieces::response(Body::new(find(member, request).await?)))
 }
@@ -43,7 +43,7 @@ async fn find(member: &Member, request: RangeRequest) -> Result<List, Status> {
     let is_single = request.range_end.is_empty();
     let range = key_range(request.key, request.range_end)?;
     if is_single {
-        // Looked up where commands are applied: while a clone of the contents lives, each write copies the nodes that it changes.
+        // Look the key up without cloning the contents: while a clone exists, each write copies the tree nodes that it changes.
         let caller = member.caller().clone();
         let look = member.read(level, move |state| {
             state.accounts.check_read(&caller, &range).map_err(of_account)?;
@@ -52,7 +52,7 @@ async fn find(member: &Member, request: RangeRequest) -> Result<List, Status> {
         return List::new(member, look.await??.unwrap_or_default(), has_values);
     }
     let contents = member.readable(&range, level).await?;
-    // Few values may take long to compare.
+    // Comparing even a few values may take long.
     let keys_max = if request.sort_target == i32::from(SortTarget::Value) { 1 } else { QUICK_KEYS_MAX };
     if let Some(found) = contents.select(&query, keys_max).map_err(|refusal| of_refusal(&refusal))? {
         return List::new(member, found, has_values);
@@ -65,14 +65,14 @@ async fn find(member: &Member, request: RangeRequest) -> Result<List, Status> {
     search.await?
 }
 
-/// The body of an answer. It shares the keys with the store.
+/// The HTTP body of a `Range` response. It shares the key-value pairs with the store.
 struct List {
-    /// The message without its keys, until it is sent.
+    /// The gRPC prefix and all fields except `kvs`, until they are sent.
     beginning: Vec<u8>,
     pairs: vec::IntoIter<Arc<KeyValue>>,
     has_values: bool,
     has_ended: bool,
-    /// A long list counts against the member's limit.
+    /// The share of the member's budget for unsent keys. Only large responses hold a permit.
     room: Option<OwnedSemaphorePermit>,
 }
 
@@ -84,7 +84,7 @@ impl List {
         let pairs_bytes = pairs.iter().map(|pair| Shown::of(pair, has_values).bytes(KVS) as u64).sum();
         let mut beginning = Vec::new();
         pieces::begin(&fields, pairs_bytes, &mut beginning)?;
-        // A sorted search has collected more than its limit.
+        // A sorted query has collected more pairs than its limit.
         if has_more {
             pairs.shrink_to_fit();
         }
@@ -94,7 +94,7 @@ impl List {
         Ok(Self { beginning, pairs, has_values, has_ended: false, room })
     }
 
-    /// Empty once all was sent.
+    /// Encodes the next chunk. Returns an empty chunk once everything is sent.
     fn next_piece(&mut self) -> Vec<u8> {
         let mut piece = mem::take(&mut self.beginning);
         if piece.is_empty() && self.pairs.len() > 0 {
@@ -125,7 +125,7 @@ impl hyper::body::Body for List {
 }
 
 impl Drop for List {
-    /// If the client has left, another thread lets go of what is left of a long list: that touches each key.
+    /// If the client disconnected during a large response, frees the remaining pairs on a blocking thread, because that touches every pair.
     fn drop(&mut self) {
         if let Some(room) = self.room.take()
             && self.pairs.len() > 0

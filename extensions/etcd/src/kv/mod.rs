@@ -1,4 +1,4 @@
-//! The service KV: reads, changes and transactions of keys, and compaction.
+//! etcd's KV service: reads, writes, transactions and compaction.
 
 mod answer;
 pub(crate) mod list;
@@ -28,7 +28,7 @@ use crate::wire::{
 pub(crate) use answer::pair;
 pub(crate) use question::key_range;
 
-/// A search that looks at no more keys is done at once; a longer one by another thread, so that nobody waits for it.
+/// Maximum number of keys that a query scans inline. Larger queries run on a blocking thread, so that they do not delay other requests.
 const QUICK_KEYS_MAX: u64 = 256;
 
 #[async_trait]
@@ -73,7 +73,7 @@ impl Kv for Member {
         Ok(Response::new(answer::transaction(done, header)))
     }
 
-    /// History goes in small steps with the next changes, so `physical` waits for nothing.
+    /// Compacts the history. Later writes free it incrementally, so `physical` has no effect.
     async fn compact(
         &self,
         request: Request<CompactionRequest>,
@@ -88,13 +88,13 @@ impl Kv for Member {
     }
 }
 
-/// The store answers each command with its own kind of answer, so this is a bug of ours.
+/// Returns the status for a result that does not match its command, which is a bug in this server.
 pub(crate) fn unexpected(done: &Done) -> Status {
     Status::internal(format!("the store gave another kind of answer: {done:?}"))
 }
 
 impl Member {
-    /// Answers a transaction that changes nothing. It may look at many keys, so another thread does it.
+    /// Executes a read-only transaction on a blocking thread, because it may scan many keys.
     async fn look(&self, level: ReadLevel, transaction: Transaction) -> Result<TransactionAnswer, Status> {
         let (accounts, store) =
             self.read(level, |state| (state.accounts.clone(), state.store.clone())).await?;
@@ -103,7 +103,7 @@ impl Member {
         seen.map_err(|refusal| of_refusal(&refusal))
     }
 
-    /// Searches at once if that is quick, and else on another thread.
+    /// Runs a query: inline if it scans few keys, otherwise on a blocking thread.
     pub(crate) async fn search(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Status> {
         let found = match contents.select(&query, QUICK_KEYS_MAX) {
             Ok(None) => self.searches().run(move || contents.select(&query, u64::MAX)).await?,

@@ -1,4 +1,4 @@
-//! [`Pages`]: a list in parts, so that none has to be in memory as a whole.
+//! The method `KV.RangeStream`: sends a range in pages, so that the whole result is never in memory.
 
 use coordination::{Contents, Detail};
 use futures::{Stream, stream};
@@ -10,10 +10,10 @@ use crate::status::of_refusal;
 use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::{RangeRequest, RangeResponse, RangeStreamResponse};
 
-/// After so many bytes of keys and values, the next part begins.
+/// Size of keys and values after which a page ends.
 const PART_BYTES: usize = 512 << 10;
 
-/// Refuses what etcd does not answer in parts either. Clients then ask for the whole.
+/// Rejects the requests that etcd does not stream either. Clients then fall back to `Range`.
 pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
     let is_by_key = request.sort_target == i32::from(SortTarget::Key);
     if !is_by_key || request.sort_order == i32::from(SortOrder::Descend) {
@@ -27,11 +27,11 @@ pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// What is left of a list. All parts show these contents, whatever changes meanwhile.
+/// The unsent rest of a range. All pages are read from the same `contents`, regardless of later writes.
 pub(super) struct Pages {
     member: Member,
     contents: Contents,
-    /// Its key and limit are those of the next part.
+    /// The request, with `key` and `limit` advanced to the next page.
     request: RangeRequest,
     sent: u64,
 }
@@ -78,7 +78,7 @@ impl Pages {
         Ok((RangeStreamResponse { range_response: Some(answer) }, None))
     }
 
-    /// How many keys are left.
+    /// Counts the remaining keys.
     async fn count(self) -> Result<u64, Status> {
         let query = question::query(&self.request)?.detail(Detail::Count);
         Ok(self.member.search(self.contents, query).await?.count)

@@ -1,4 +1,4 @@
-//! The method Put. A generated method would wait for the end of the call, which some clients send in a packet of its own.
+//! The method `KV.Put`. A generated method would wait for the end of the request stream, which some clients send in a separate packet.
 
 use bytes::Bytes;
 use coordination::Transaction;
@@ -15,11 +15,11 @@ use crate::pieces;
 use crate::status::check_size;
 use crate::wire::{PutRequest, PutResponse};
 
-/// Answers a call of Put.
+/// Handles a `Put` call.
 pub(crate) async fn answer(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
     let mut messages = pieces::requests(call);
     let request = pieces::first(&mut messages).await?;
-    // A call that is dropped before its end would be reset.
+    // Dropping the request stream before its end would reset the HTTP/2 stream.
     let (done, _) = join(put(member, request), messages.trailers()).await;
     let mut message = Vec::new();
     pieces::begin(&done?, 0, &mut message)?;

@@ -1,4 +1,4 @@
-//! Translates requests into those of the store, and refuses what no store would carry out.
+//! Validates etcd's requests, and converts them into the store's queries and transactions.
 
 use bytes::Bytes;
 use coordination::{
@@ -15,7 +15,7 @@ use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::request_op::Request;
 use crate::wire::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-/// The keys that `key` and `range_end` name. The end is a single byte 0 where the range has none.
+/// Converts `key` and `range_end` into a range. An empty `range_end` means the single `key`, and the single byte 0 means no upper bound.
 pub(crate) fn key_range(key: Bytes, range_end: Bytes) -> Result<KeyRange, Status> {
     Ok(match &*range_end {
         _ if key.is_empty() => return Err(Status::invalid_argument(NO_KEY)),
@@ -60,7 +60,7 @@ fn positive(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|number| *number > 0)
 }
 
-/// 0 sets no bound. Nothing is older than a negative one.
+/// Converts a revision filter into inclusive bounds. 0 means unbounded, and a negative `max` matches nothing.
 fn revisions(min: i64, max: i64) -> (Revision, Revision) {
     let last = if max == 0 { u64::MAX } else { max.try_into().unwrap_or_default() };
     (Revision(min.try_into().unwrap_or_default()), Revision(last))
@@ -94,7 +94,7 @@ pub(super) fn delete(request: DeleteRangeRequest) -> Result<Delete, Status> {
     Ok(if request.prev_kv { delete.return_previous() } else { delete })
 }
 
-/// Messages nest a hundred levels deep at most, and so does this.
+/// Converts a transaction. The recursion is bounded, because decoded messages nest at most 100 levels deep.
 pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
     let mut transaction = Transaction::new();
     for compare in request.compare {
@@ -119,7 +119,7 @@ pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
     Ok(transaction)
 }
 
-/// Where a transaction is read that changes nothing: on this member alone if each of its reads allows that. `None` if it has changes.
+/// Returns the read level of a read-only transaction: local if all its reads are serializable. Returns `None` if the transaction writes.
 pub(super) fn read_level(request: &TxnRequest) -> Option<ReadLevel> {
     let (mut transactions, mut reads) = (vec![request], Vec::new());
     while let Some(transaction) = transactions.pop() {
@@ -147,7 +147,7 @@ fn condition(compare: Compare) -> Result<Condition, Status> {
         CompareResult::Less => Relation::Less,
         CompareResult::NotEqual => Relation::NotEqual,
     };
-    // What was not given, or belongs to another target, reads as 0 or empty.
+    // An operand that is missing or belongs to another target counts as 0 or empty.
     let property = match (CompareTarget::try_from(compare.target).map_err(unknown)?, compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(number))) => Property::Version(number),
         (CompareTarget::Version, _) => Property::Version(0),

@@ -1,10 +1,10 @@
-//! [`Shown`]: a key of the store, encoded as the message `KeyValue`.
+//! [`KeyValueEncoder`]: encodes a pair of the store as the protobuf message `KeyValue`.
 
 use coordination::KeyValue;
 use prost::encoding::{WireType, encoded_len_varint, key_len};
 
-/// The fields of a key, by their numbers. The generated message would own key and value: to share them takes as long as to encode them, and
-/// memory the first time.
+/// The borrowed fields of a `KeyValue` message, with their field numbers. The generated message would own the key and the value. Cloning
+/// those `Bytes` takes as long as encoding them, and allocates the first time.
 pub(crate) struct Shown<'a> {
     texts: [(u32, &'a [u8]); 2],
     numbers: [(u32, u64); 4],
@@ -21,7 +21,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// What is empty or 0 is left out.
+    /// Returns the non-empty byte fields. Protobuf omits fields that are empty or 0.
     fn texts(&self) -> impl Iterator<Item = &(u32, &'a [u8])> {
         self.texts.iter().filter(|(_, text)| !text.is_empty())
     }
@@ -37,13 +37,13 @@ impl<'a> Shown<'a> {
         texts + numbers.sum::<usize>()
     }
 
-    /// Its bytes as this field of another message.
+    /// Returns the encoded length of the message as field number `field` of an enclosing message.
     #[inline]
     pub(crate) fn bytes(&self, field: u32) -> usize {
         field_bytes(field, self.own_bytes())
     }
 
-    /// Appends it as this field of another message.
+    /// Appends the message as field number `field` of an enclosing message.
     #[inline]
     pub(crate) fn encode(&self, field: u32, out: &mut Vec<u8>) {
         begin_field(field, self.own_bytes(), out);
@@ -58,12 +58,12 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// The bytes of a field whose content has so many.
+/// Returns the encoded length of a length-delimited field with `bytes` bytes of content.
 pub(crate) fn field_bytes(field: u32, bytes: usize) -> usize {
     key_len(field) + encoded_len_varint(bytes as u64) + bytes
 }
 
-/// Appends what comes before such a content.
+/// Appends the tag and the length of a length-delimited field.
 #[inline]
 pub(crate) fn begin_field(field: u32, bytes: usize, out: &mut Vec<u8>) {
     push_key(field, WireType::LengthDelimited, out);
@@ -74,7 +74,7 @@ fn push_key(field: u32, kind: WireType, out: &mut Vec<u8>) {
     push_number(u64::from(field << 3 | kind as u32), out);
 }
 
-/// Seven bits in each byte. With prost's own, which writes to any buffer, numbers take as long as the values do.
+/// Appends a varint. With prost's encoder, which is generic over the buffer, the integers take as long as the values.
 fn push_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

@@ -1,4 +1,4 @@
-//! [`Database`]: the state as etcd's buckets hold it.
+//! [`Database`]: converts the state into etcd's buckets.
 
 use std::iter;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::wire::{KeyValue, Permission, UserAddOptions};
 
 type Entry = (Bytes, Bytes);
 
-/// The state as etcd's buckets hold it. Keys and values are encoded only when the writer comes to them.
+/// The state as etcd's buckets. Keys and values are encoded lazily, as the writer consumes them.
 pub(super) struct Database {
     pub(super) changes: Export,
     revision: Revision,
-    /// All other buckets, which are small beside the keys.
+    /// All buckets except the keys. They are comparatively small.
     others: Vec<(&'static str, Arc<[Entry]>)>,
 }
 
@@ -59,8 +59,8 @@ fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
     (Bytes::copy_from_slice(key), value.into())
 }
 
-/// The changes at their places. etcd's tools take the revision from the last one: if an imported store has no change at its newest
-/// revision, the delete of a key without a name takes its place.
+/// Returns the entries of the bucket `key`. etcd's tools take the store's revision from the last entry. If an imported store has no change
+/// at its newest revision, a tombstone with an empty key is added there.
 fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
     let mut last = Place { revision: Revision::FIRST, ..Place::default() };
     iter::from_fn(move || {
@@ -96,7 +96,7 @@ fn leases(store: &Store) -> Vec<Entry> {
         Some(entry(&id.0.to_be_bytes(), lease.encode_to_vec()))
     });
     let mut leases: Vec<_> = leases.collect();
-    leases.sort(); // as bytes, the negative ids that etcd permits come last
+    leases.sort(); // in byte order, the negative IDs that etcd permits come last
     leases
 }
 

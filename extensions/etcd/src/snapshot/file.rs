@@ -1,11 +1,11 @@
-//! [`snapshot_to_backup`]: tells the kinds of snapshot files apart, and checks their hashes.
+//! [`snapshot_to_backup`]: detects the format of a snapshot file, verifies its hash and converts it.
 //!
 //! ```text
-//! saved:    a database                                                                    SHA-256 of all before
+//! saved:    a database                                                                      SHA-256 of the preceding
 //! copied:   a database
-//! earlier:  a backup of quorate   zeros   the bytes of the zeros and this: u16, little-endian   SHA-256 of all before
+//! legacy:   a backup of quorate   zeros   length of the zeros and this field: u16, little-endian   SHA-256 of the preceding
 //! ```
-//! What comes before a hash is a multiple of 512 bytes long, so the length of a file tells whether it has one.
+//! The content before a hash is a multiple of 512 bytes long, so the file's length shows whether it has a hash.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -17,22 +17,22 @@ use super::bolt::Reader;
 use super::import::Imported;
 use super::{cut_off, damaged};
 
-/// How a backup of quorate begins.
+/// The first bytes of a backup in quorate's format.
 pub(super) const BACKUP_MAGIC: &[u8; 8] = b"QRMBACK\n";
-/// In place of the name of a cluster that the file does not have.
+/// The cluster name for a file that records none.
 const UNNAMED: &str = "(etcd)";
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
-/// How much is read at a time for the hash.
+/// Buffer size for hashing the file.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Writes the state in a snapshot as a backup that [`restore_backup`](quorate::restore_backup) begins a cluster with. The same file always
-/// gives the same backup. Returns sentences that the operator should read. It blocks, and holds the state in memory.
+/// Converts a snapshot file into a backup from which [`restore_backup`](quorate::restore_backup) can start a cluster. The same file always
+/// gives the same backup. Returns warnings for the operator. The function blocks, and holds the state in memory.
 ///
-/// The file is one that `etcdctl snapshot save` has written, of etcd or of any version of this server, or etcd's `member/snap/db`.
+/// The file is the output of `etcdctl snapshot save`, from etcd or any version of this server, or etcd's `member/snap/db`.
 ///
 /// # Errors
-/// Those of the file and of `out`; and [`InvalidData`](io::ErrorKind::InvalidData) with cause and remedy if the file is damaged or foreign.
+/// I/O errors of `file` and `out`, or [`InvalidData`](io::ErrorKind::InvalidData) with cause and remedy if the file is damaged or no snapshot.
 pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
     let file_bytes = file.seek(SeekFrom::End(0))?;
     let has_hash = file_bytes % BLOCK_BYTES == HASH_BYTES;
@@ -46,7 +46,7 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
         }
         return copy_earlier(&mut file, content_bytes, out).map(|()| Vec::new());
     }
-    // A foreign file is called so, and not damaged, even if its length suggests a hash.
+    // Check the format first, so that an unrelated file is not reported as damaged just because its length suggests a hash.
     Reader::open(&mut file, content_bytes)?;
     if content_bytes % BLOCK_BYTES != 0 {
         return Err(cut_off());
@@ -63,7 +63,7 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     Ok(notes)
 }
 
-/// The hash of the first so many bytes. If one follows them, it must be the same.
+/// Returns the SHA-256 of the first `bytes` of the file. If `has_hash` is true, verifies it against the hash that follows.
 fn hash(file: &mut (impl Read + Seek), bytes: u64, is_stated: bool) -> io::Result<[u8; 32]> {
     let (mut hash, mut buffer, mut left) = (Sha256::new(), vec![0; bytes.min(READ_BYTES) as usize], bytes);
     file.rewind()?;
@@ -81,7 +81,7 @@ fn hash(file: &mut (impl Read + Seek), bytes: u64, is_stated: bool) -> io::Resul
     if stated == hash { Ok(hash) } else { Err(damaged("the SHA-256 at its end does not match")) }
 }
 
-/// Copies the backup out of a file of the earlier format. It has checksums of its own.
+/// Copies the backup out of a file in the legacy format. The backup has its own checksums.
 fn copy_earlier(file: &mut (impl Read + Seek), content_bytes: u64, out: &mut dyn Write) -> io::Result<()> {
     let mut padding = [0; 2];
     file.seek(SeekFrom::Start(content_bytes - padding.len() as u64))?;

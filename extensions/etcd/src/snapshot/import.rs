@@ -1,4 +1,4 @@
-//! [`Imported`]: the state that etcd's buckets hold. It depends on nothing but the file, so every member begins with the same.
+//! [`Imported`]: builds the state from etcd's buckets. The result depends only on the file, so every member starts with the same state.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
@@ -15,17 +15,17 @@ use crate::state::State;
 use crate::wire;
 use crate::wire::permission::Type;
 
-/// The state that etcd's buckets hold.
+/// The state read from an etcd database.
 pub(super) struct Imported {
     pub(super) state: State,
-    /// The name of the cluster, if it was one of ours.
+    /// The cluster's name, if this server wrote the file.
     pub(super) cluster: Option<String>,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub(super) notes: Vec<String>,
 }
 
 impl Imported {
-    /// `hash` is that of the whole database.
+    /// Reads all buckets. `hash` is the hash of the whole database.
     pub(super) fn read(mut reader: Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Self> {
         if !reader.has(schema::KEYS) || !reader.has(schema::META) {
             return Err(foreign());
@@ -51,7 +51,7 @@ fn place(bytes: &[u8]) -> io::Result<Place> {
     Place::decode(bytes).ok_or_else(|| damaged("a revision cannot be read"))
 }
 
-/// The oldest revision that can be read. Clients were told of a compaction as soon as it was scheduled, and etcd may have begun with it.
+/// Returns the oldest readable revision. A scheduled compaction counts too: etcd has acknowledged it, and may have started it.
 fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
     let mut compacted = Revision::ZERO;
     reader.read(schema::META, |key, value| {
@@ -80,7 +80,7 @@ fn store(reader: &mut Reader<impl Read + Seek>, notes: &mut Vec<String>) -> io::
         let pair: wire::KeyValue = decode("a key", record)?;
         newest = revision;
         let imported = match (pair.key.is_empty(), is_delete) {
-            // It only moves the revision, as after `etcdutl snapshot restore --bump-revision`.
+            // An empty key only advances the revision, as after `etcdutl snapshot restore --bump-revision`.
             (true, _) => Ok(()),
             (false, true) => import.delete(pair.key, revision),
             (false, false) => import.put(put_at(revision, pair)?),
@@ -127,7 +127,7 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         }
         Ok(())
     })?;
-    // All members must begin with the same key. It verifies no token, and the first login replaces it: see `auth/signing_key.rs`.
+    // All members must start with the same key. It verifies no token, and the first login replaces it: see `services/auth/signing_key.rs`.
     let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
     reader.read(schema::USERS, |_, record| {
         key.update(record);
@@ -147,7 +147,7 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
                 Type::Write => Access::Write,
                 Type::Readwrite => Access::ReadWrite,
             };
-            // etcd may list a range twice, and then permits both.
+            // etcd may list a range twice, and then grants both kinds of access.
             let listed = permitted.entry((permission.key, permission.range_end)).or_insert(access);
             if *listed != access {
                 *listed = Access::ReadWrite;

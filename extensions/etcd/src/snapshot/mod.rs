@@ -1,7 +1,7 @@
-//! Snapshots as etcd has them: a bbolt database in etcd's schema, and its SHA-256 behind it.
+//! Snapshots in etcd's format: a bbolt database with etcd's schema, followed by its SHA-256.
 //!
 //! ```text
-//! State ─► export ─► bolt::Writer ─► sending ─► `etcdctl snapshot save`
+//! State ─► export ─► bolt::Writer ─► stream ─► `etcdctl snapshot save`
 //! file ─► bolt::Reader ─► import ─► State ─► `quorate::write_backup` ─► `quorate::restore_backup`
 //! ```
 

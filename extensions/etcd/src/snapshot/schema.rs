@@ -1,4 +1,4 @@
-//! The buckets of etcd's database, and the records in them. etcd 3.4 to 3.6 agree on these.
+//! The buckets of etcd's database and their records. They are the same in etcd 3.4 to 3.6.
 
 use bytes::{Buf, BufMut, Bytes};
 use coordination::Revision;
@@ -6,38 +6,38 @@ use prost::Message;
 
 use crate::wire::{Permission, UserAddOptions};
 
-/// Each change of a key: a [`KeyValue`](crate::wire::KeyValue) at its [`Place`].
+/// Bucket with every change of a key: a [`KeyValue`](crate::wire::KeyValue) by [`RevisionKey`].
 pub(super) const KEYS: &str = "key";
-/// Each [`Lease`] by its id, big-endian.
+/// Bucket with each [`Lease`] by its big-endian ID.
 pub(super) const LEASES: &str = "lease";
-/// Each [`User`] by its name.
+/// Bucket with each [`User`] by name.
 pub(super) const USERS: &str = "authUsers";
-/// Each [`Role`] by its name.
+/// Bucket with each [`Role`] by name.
 pub(super) const ROLES: &str = "authRoles";
-/// These concern the members of the old cluster, so nothing is written into them or read from them.
+/// Buckets about the members of the old cluster. They are exported empty and not imported.
 pub(super) const OF_MEMBERS: [&str; 3] = ["alarm", "members", "members_removed"];
 
 pub(super) const META: &str = "meta";
-/// The [`Place`] of the last compaction that was asked for, and of the last one that etcd has carried out.
+/// Keys in [`META`] for the [`RevisionKey`] of the last finished and the last scheduled compaction.
 pub(super) const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
-/// etcd 3.6 states the version of its schema. Without one, 3.4 opens the file too.
+/// Key in [`META`] for the schema version, which etcd 3.6 writes. A file without it also opens in etcd 3.4.
 pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 pub(super) const AUTH: &str = "auth";
-/// One byte: 1 if requests need a user.
+/// Key in [`AUTH`] for 1 byte, which is 1 if authentication is enabled.
 pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
-/// A `u64`, big-endian.
+/// Key in [`AUTH`] for the revision of the accounts, a big-endian `u64`.
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 
 pub(super) const CLUSTER: &str = "cluster";
-/// The name of the cluster, by which a restore refuses to give it to the new one. etcd ignores this key.
+/// Key in [`CLUSTER`] for the cluster's name, which a restore must not reuse. etcd ignores this key.
 pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
 
-/// The position of a change in the history: `revision: i64  '_'  step: i64`, big-endian, and a `t` behind that of a delete (a tombstone).
+/// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`, big-endian, plus `t` for a tombstone.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Place {
     pub(super) revision: Revision,
-    /// How many changes of the revision come before it.
+    /// The index of the change within its revision.
     pub(super) step: u64,
     pub(super) is_delete: bool,
 }
@@ -60,7 +60,7 @@ impl Place {
     }
 }
 
-/// etcd may add how much is left of it. Here a restored lease begins anew, so that none ends early.
+/// A lease record. etcd may add the remaining TTL, which is ignored: a restored lease restarts its TTL, so that it cannot expire early.
 #[derive(Message)]
 pub(super) struct Lease {
     #[prost(int64, tag = "1")]
@@ -74,10 +74,10 @@ pub(super) struct Lease {
 pub(super) struct User {
     #[prost(string, tag = "1")]
     pub(super) name: String,
-    /// Its hash, of bcrypt.
+    /// The bcrypt hash of the password.
     #[prost(string, tag = "2")]
     pub(super) password: String,
-    /// Sorted: etcd searches them by halves.
+    /// The user's roles. Sorted, because etcd uses binary search.
     #[prost(string, repeated, tag = "3")]
     pub(super) roles: Vec<String>,
     #[prost(message, optional, tag = "4")]
@@ -88,7 +88,7 @@ pub(super) struct User {
 pub(super) struct Role {
     #[prost(string, tag = "1")]
     pub(super) name: String,
-    /// Sorted by their keys, for the same reason.
+    /// The role's permissions. Sorted by key, because etcd uses binary search.
     #[prost(message, repeated, tag = "2")]
     pub(super) permissions: Vec<Permission>,
 }

@@ -1,4 +1,4 @@
-//! Sends a snapshot as fast as the client takes it. While the client takes nothing, no thread waits for it.
+//! Streams a snapshot at the client's pace. A stalled client occupies no thread.
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -14,24 +14,24 @@ use crate::state::State;
 use crate::status::{of_account, too_many_requests};
 use crate::wire::SnapshotResponse;
 
-/// The bytes of one message, as in etcd.
+/// Payload size of 1 message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
-/// How much a thread writes in one turn.
+/// Number of bytes that 1 job on the blocking pool encodes.
 const TURN_BYTES: usize = 512 << 10;
-/// A snapshot takes the room of a list for the keys that it sorts, but for no more than these: so there is room for one of any store.
+/// Cap on the sorted keys that a snapshot charges to the budget for large range responses, so that a snapshot of any store fits.
 const COUNTED_KEYS_MAX: usize = 8_000_000;
 
 struct Sending {
     member: Member,
-    /// The database and the hash of what was written of it, until that hash is on its way.
+    /// The writer and the running hash of its output. `None` once the final hash is queued.
     writing: Option<(Writer, Sha256)>,
     unsent: Bytes,
-    /// What is still to be sent of the database.
+    /// Number of database bytes that are not sent yet.
     remaining_bytes: u64,
     _room: OwnedSemaphorePermit,
 }
 
-/// A snapshot of a linearizable state, in messages, if the caller is an administrator.
+/// Returns the messages of a linearizable snapshot. Requires the role `root`.
 pub(crate) async fn pieces(
     member: Member,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {

@@ -1,4 +1,4 @@
-//! States come back from snapshots as they were, also from the shapes that only etcd's have.
+//! Tests that states round-trip through snapshots, and that databases with etcd's peculiarities are imported.
 
 use std::io::Cursor;
 
@@ -23,7 +23,7 @@ use crate::wire::KeyValue;
 
 const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
 
-/// A state with accounts, after so many random commands.
+/// Returns a state with accounts, after `commands` random commands.
 fn random_state(seed: u64, commands: u64) -> State {
     let (mut state, dice) = (State::default(), &mut Prng::of(seed, NodeId(1)));
     for _ in 0..commands {
@@ -70,7 +70,7 @@ fn changes(state: &State) -> Vec<Event> {
     state.store.contents().export().collect()
 }
 
-/// Imports a database, and sees that the state survives a member's own snapshot.
+/// Imports a database, and asserts that the state round-trips through the state machine's own snapshot.
 fn imported(database: &[u8]) -> io::Result<Imported> {
     let imported = Imported::read(Reader::open(Cursor::new(database), database.len() as u64)?, b"hash")?;
     let (mut bytes, mut restored) = (Vec::new(), State::default());
@@ -106,10 +106,10 @@ fn the_key_of_tokens_depends_on_passwords_and_opens_no_account_without_one() {
     assert_eq!(accounts(1).check_root(&root), Err(AccountRefusal::InvalidToken));
 }
 
-/// A revision, a key, and its creation and version; a version of 0 is a tombstone.
+/// Revision, key, creation revision and version. Version 0 marks a tombstone.
 type Record = (u64, &'static str, i64, i64);
 
-/// A database as etcd leaves it, with the compactions that it has finished and scheduled. The key "leased" names a lease that is not there.
+/// Imports a database like etcd's, with a finished and a scheduled compaction. The key "leased" refers to a missing lease.
 fn of_etcd(compactions: [u64; 2], records: &[Record]) -> Imported {
     let place = |revision, step, is_delete| Place { revision: Revision(revision), step, is_delete }.encode();
     let keys = (0..).zip(records).map(|(step, &(revision, key, create_revision, version))| {
@@ -130,7 +130,7 @@ fn of_etcd(compactions: [u64; 2], records: &[Record]) -> Imported {
     first
 }
 
-/// The oldest and the newest revision.
+/// Returns the oldest and the newest revision.
 fn span(imported: &Imported) -> (u64, u64) {
     let contents = imported.state.store.contents();
     (contents.compacted().0, contents.revision().0)

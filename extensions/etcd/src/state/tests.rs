@@ -1,4 +1,4 @@
-//! Snapshots of each format, and commands that are refused.
+//! Tests of each snapshot format, and of rejected commands.
 
 use coordination::{LeaseId, Put, Transaction};
 use quorate::Index;
@@ -77,7 +77,7 @@ fn an_alarm_is_in_snapshots_until_it_is_disarmed() {
     assert_eq!(written(&restored), before);
 }
 
-/// What the version before accounts wrote: a member that tells its name, and the key "a".
+/// The bytes are from the version before accounts. They hold 1 member's announcement and the key "a".
 #[test]
 fn a_snapshot_from_before_accounts_opens_and_is_written_the_same() {
     let hex = "51524554434430314300000001b8aa88dfb1b1ebbc7d0764656661756c740116687474703a2f2f3132372e302e302e313a32 \

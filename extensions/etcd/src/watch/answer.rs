@@ -1,4 +1,4 @@
-//! [`Answers`]: the messages of a stream of watchers, encoded piece by piece as the client takes them.
+//! [`WatchBody`]: the HTTP body of a watch stream, encoded in chunks as the client reads it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,26 +16,26 @@ use crate::pieces::{self, PIECE_BYTES};
 use crate::watch::stream::WatchStream;
 use crate::wire::WatchResponse;
 
-/// The numbers of fields: `events` of an answer, `kv` and `prev_kv` of each.
+/// Field numbers of `WatchResponse.events`, `Event.kv` and `Event.prev_kv`.
 const EVENTS: u32 = 11;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
-/// The field `type` of a delete. A put needs none.
+/// The encoded field `Event.type` of a delete. A put omits the field.
 const DELETE: &[u8] = &[1 << 3, 1];
 
-/// Events for several watchers are encoded once, up to so many bytes.
+/// Maximum size of events that are encoded once and shared among several watchers.
 const SHARED_BYTES_MAX: u64 = 1 << 20;
-/// From so many bytes on they are a piece of their own, which is not copied.
+/// Size from which shared events are sent as a separate chunk, without being copied.
 const UNCOPIED_BYTES_MIN: usize = 16 << 10;
 
-/// One message for each of some watchers. It shares its events with the store.
+/// The same `WatchResponse` for each watcher in `ids`. It shares its events with the store.
 #[derive(Default)]
 pub(super) struct Answer {
     pub(super) ids: Arc<[i64]>,
-    /// All else.
+    /// All fields except `watch_id` and `events`.
     pub(super) fields: WatchResponse,
     pub(super) events: Vec<Event>,
-    /// The sum of their [`event_bytes`].
+    /// The sum of [`event_bytes`] over `events`.
     pub(super) events_bytes: u64,
 }
 
@@ -50,7 +50,7 @@ fn own_bytes(event: &Event) -> usize {
     usize::from(event.is_delete) * DELETE.len() + Shown::of(&event.now, true).bytes(KV) + before
 }
 
-/// What an event adds to a message.
+/// Returns the number of bytes that an event adds to a message.
 pub(super) fn event_bytes(event: &Event) -> u64 {
     field_bytes(EVENTS, own_bytes(event)) as u64
 }
@@ -66,18 +66,18 @@ fn encode(event: &Event, out: &mut Vec<u8>) {
     }
 }
 
-/// The body of a response.
+/// The HTTP body of a `Watch` response.
 pub(super) struct Answers {
-    /// `None` once it has ended.
+    /// The source of responses. `None` once it has ended.
     stream: Option<WatchStream>,
-    /// What is being sent, and how many of its messages were begun.
+    /// The batch that is being sent, and the number of its messages that were started.
     answer: (Answer, usize),
-    /// The events of that answer, if they are encoded once for all of its messages.
+    /// The encoded events of the batch, if they are encoded once for all its messages.
     shared: Bytes,
-    /// What is left of the message that was begun: one or the other.
+    /// The rest of the current message: either events to encode, or shared bytes.
     unsent: vec::IntoIter<Event>,
     unsent_bytes: Bytes,
-    /// Why the stream has ended, until that is sent.
+    /// The final status, until it is sent as trailers.
     end: Option<Status>,
 }
 
@@ -87,7 +87,7 @@ impl Answers {
         Self { stream: Some(stream), answer: Default::default(), shared, unsent, unsent_bytes, end: None }
     }
 
-    /// All that can be sent now, up to the size of a piece.
+    /// Encodes everything that is ready, up to the size of a chunk.
     fn next_piece(&mut self, cx: &mut Context<'_>) -> Vec<u8> {
         let mut piece = Vec::with_capacity(if self.unsent.len() > 0 { 2 * PIECE_BYTES } else { 0 });
         while piece.len() < PIECE_BYTES && self.unsent_bytes.len() < UNCOPIED_BYTES_MIN {

@@ -1,4 +1,4 @@
-//! [`Feed`]: the events of one or several watchers, as answers.
+//! [`Feed`]: turns a watch on the store into responses for 1 or more watchers.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,15 +12,15 @@ use crate::watch::answer::{Answer, event_bytes};
 use crate::wire::WatchCreateRequest;
 use crate::wire::watch_create_request::FilterType;
 
-/// Events of one answer, in bytes, unless a single revision has more.
+/// Maximum size of the events in 1 response, unless a single revision is larger.
 const ANSWER_BYTES: u64 = 1 << 20;
-/// A client that accepts fragments gets none that is larger, unless a single event is.
+/// Maximum size of a fragment, for clients that accept fragments, unless a single event is larger.
 const FRAGMENT_BYTES_MAX: u64 = 2 << 20;
 
-/// Numbers the feeds of a stream. None is used again.
+/// Identifies a feed within a stream. IDs are never reused.
 pub(super) type FeedId = u64;
 
-/// What a client asks of a watcher, but for its first revision.
+/// The parameters of a watcher, except for its start revision.
 #[derive(Clone, PartialEq, Eq, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "as the client sent them")]
 pub(super) struct Wish {
@@ -29,7 +29,7 @@ pub(super) struct Wish {
     hides_puts: bool,
     hides_deletes: bool,
     pub(super) accepts_fragments: bool,
-    /// It gets an answer without events now and then, to know how far it is.
+    /// Whether the watcher gets periodic progress notifications while it has no events.
     pub(super) is_notified: bool,
 }
 
@@ -46,7 +46,7 @@ impl Wish {
         }
     }
 
-    /// What the client wants to see of these.
+    /// Drops the events and previous values that the client did not request.
     fn shown(&self, mut events: Vec<Event>) -> Vec<Event> {
         events.retain_mut(|event| {
             event.before.take_if(|_| !self.shows_previous);
@@ -56,7 +56,7 @@ impl Wish {
     }
 }
 
-/// The events of one or several watchers. It ends once its handle is dropped.
+/// A stream of updates for the watchers that share the same options and position. It ends when its [`FeedHandle`] is dropped.
 pub(super) struct Feed {
     id: FeedId,
     wish: Wish,
@@ -64,21 +64,21 @@ pub(super) struct Feed {
     cancelled: Abortable<Pending<()>>,
 }
 
-/// Shows how far a [`Feed`] is, and ends it when dropped.
+/// Reports the progress of a [`Feed`], and ends the feed when dropped.
 pub(super) struct FeedHandle {
     watch: Arc<Mutex<Watch>>,
     canceller: AbortHandle,
 }
 
-/// What a feed reports.
+/// An item of a [`Feed`].
 pub(super) enum Notice {
-    /// These answers, which still lack a header and ids, show all changes up to the revision.
+    /// Responses with all changes up to this revision. Their headers and watcher IDs are not set yet.
     Changes(Revision, Vec<Answer>),
-    /// The changes that it is to show next are gone, because the store was compacted up to this revision. Its watchers have to end.
+    /// The next changes are lost, because the store was compacted up to this revision. The feed's watchers must be cancelled.
     Compacted(Revision),
 }
 
-/// Only the stream's own task locks it.
+/// Locks the watch. Only the stream's task calls this, so the lock is uncontended.
 fn lock(watch: &Mutex<Watch>) -> MutexGuard<'_, Watch> {
     watch.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -91,7 +91,7 @@ impl Feed {
 }
 
 impl FeedHandle {
-    /// Up to which revision the feed has shown everything; `None` while there is more to show.
+    /// Returns the revision up to which the feed has delivered all events, or `None` while events are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
         lock(&self.watch).progress()
     }
@@ -114,11 +114,11 @@ impl Stream for Feed {
         let mut watch = lock(&this.watch);
         let notice = match ready!(watch.poll_next(cx)) {
             Ok(changes) => {
-                // The store's revision, unless more changes wait: a client may go on behind what it heard last.
+                // Report the store's revision only if no changes are pending: a client may resume after the last revision that it received.
                 let revision = watch.progress().unwrap_or(changes.revision);
                 let events = this.wish.shown(changes.events);
                 if events.is_empty() {
-                    // A long history of hidden events would hold up all others.
+                    // Yield, so that a long history of filtered events does not starve other tasks.
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -131,7 +131,7 @@ impl Stream for Feed {
     }
 }
 
-/// Puts events into answers of bounded size. Those of one revision stay together, unless the client accepts fragments.
+/// Splits events into responses of bounded size. The events of 1 revision stay together, unless the client accepts fragments.
 fn packed(events: Vec<Event>, accepts_fragments: bool) -> Vec<Answer> {
     let mut last = Answer { events: Vec::with_capacity(events.len()), ..Answer::default() };
     let mut answers = Vec::new();
@@ -164,7 +164,7 @@ mod tests {
         Event { now: now.into(), before: None, is_delete: false }
     }
 
-    /// The revisions in each answer, and whether it continues.
+    /// Returns the revisions of the events in each response, and its `fragment` flag.
     fn shape(answers: Vec<Answer>) -> Vec<(Vec<u64>, bool)> {
         let revisions =
             |answer: &Answer| answer.events.iter().map(|event| event.now.mod_revision.0).collect();

@@ -1,4 +1,4 @@
-//! The service Watch: streams with many watchers each.
+//! etcd's Watch service. Each stream multiplexes many watchers.
 
 mod answer;
 mod feed;
@@ -14,7 +14,7 @@ use crate::pieces;
 use crate::watch::answer::Answers;
 use crate::watch::stream::WatchStream;
 
-/// Answers a call of Watch. If its client needs a leader, the stream ends without one.
+/// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes leaderless.
 pub(crate) fn answer(member: Member, call: Request<Incoming>, needs_leader: bool) -> Response<Body> {
     let stream = WatchStream::new(member, pieces::requests(call), needs_leader);
     pieces::response(Body::new(Answers::of(stream)))

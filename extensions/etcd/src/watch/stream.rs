@@ -1,4 +1,4 @@
-//! [`WatchStream`]: what one client hears of its watchers.
+//! [`WatchStream`]: handles the requests of 1 watch stream, and yields its responses.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -26,29 +26,29 @@ use crate::watch_scheduler::ScheduledWaker;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
-/// How often a watcher that asked for it hears how far it is, if it had no events. Kubernetes wants it so.
+/// Interval of progress notifications for idle watchers that requested them. Kubernetes expects this value.
 const NOTIFIED_EVERY: Duration = Duration::from_secs(5);
-/// The id of an answer that concerns no watcher, or all.
+/// The watcher ID in a response that concerns no watcher or all watchers.
 const NO_WATCHER: i64 = -1;
-/// What a watcher takes beside its keys, roughly.
+/// Estimated memory of a watcher, without its keys.
 const WATCHER_BYTES: usize = 1 << 10;
-/// A watcher without a key begins here.
+/// The start of the range of a watcher with an empty key.
 const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 
-/// What one client hears of its watchers. It is asked for the next answer only when the client can take one, so a slow client holds nothing
-/// but its place in the history.
+/// The responses of 1 watch stream. The stream is polled only when the client can receive more, so a slow client holds nothing but its
+/// position in the history.
 pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
     watchers: Watchers,
     waker: ScheduledWaker,
-    /// The accounts, whenever they change.
+    /// Yields the accounts after each change.
     accounts: BoxStream<'static, Arc<Accounts>>,
     answers: VecDeque<Answer>,
-    /// The client wants to know how far all of its watchers are.
+    /// Whether a progress request for all watchers is pending.
     asks_for_progress: bool,
     notifying: Option<Interval>,
-    /// Resolves when the stream has to end.
+    /// Resolves to the final status when the stream must end. `None` once it has ended.
     end: Option<Pin<Box<dyn Future<Output = Status> + Send>>>,
 }
 
@@ -85,7 +85,7 @@ impl WatchStream {
     fn carry_out(&mut self, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
-                // A watcher without a start begins with the revision after that of this answer.
+                // A watcher without a start revision starts after the revision in this header.
                 let header = self.member.header_now();
                 let answer = WatchResponse { header, created: true, ..WatchResponse::default() };
                 let created = self.create(&request, header.map_or(0, |now| now.revision));
@@ -106,7 +106,7 @@ impl WatchStream {
         }
     }
 
-    /// An unknown id is ignored: the watcher may have ended meanwhile.
+    /// Cancels a watcher. Ignores an unknown ID, because the watcher may have ended already.
     fn cancel(&mut self, watch_id: i64) {
         if self.watchers.remove(watch_id) {
             let header = self.member.header_now();
@@ -115,7 +115,7 @@ impl WatchStream {
         }
     }
 
-    /// Ends the watchers whose client may not read their keys any more.
+    /// Cancels the watchers whose keys the caller may no longer read.
     fn cancel_forbidden(&mut self, accounts: &Accounts) {
         let refusal = |(id, range)| Some((id, accounts.check_read(self.member.caller(), range).err()?));
         for (watch_id, refusal) in self.watchers.ranges().filter_map(refusal).collect::<Vec<_>>() {
@@ -130,12 +130,12 @@ impl WatchStream {
         }
     }
 
-    /// Begins a watcher, and returns its id.
+    /// Creates a watcher and returns its ID. `now` is the store's current revision.
     ///
     /// # Errors
-    /// The reason for the client.
+    /// The `cancel_reason` for the client.
     fn create(&mut self, request: &WatchCreateRequest, now: i64) -> Result<i64, String> {
-        // Copied: they are parts of a buffer, which would stay as long as the watcher.
+        // Copy the keys: they are slices of the receive buffer, which would otherwise live as long as the watcher.
         let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
         let room = self.member.room_to_watch(WATCHER_BYTES + key.len() + end.len());
         let room = room.ok_or_else(|| in_words(&too_many_requests()))?;
@@ -163,7 +163,7 @@ impl WatchStream {
         Ok(id)
     }
 
-    /// Queues what a feed reports, for each of its watchers.
+    /// Queues the responses to a feed's update for the watchers `ids`.
     fn report(&mut self, ids: &[i64], notice: Notice) {
         match notice {
             Notice::Changes(revision, answers) => {
@@ -188,7 +188,7 @@ impl WatchStream {
         }
     }
 
-    /// Reports how far all watchers are, once there is nothing left to show. So it is never ahead of an event.
+    /// Responds to a progress request once no events are pending, so that the reported revision is never ahead of an event.
     fn announce_progress(&mut self) {
         if let Some(revision) = self.watchers.progress() {
             self.report_progress(NO_WATCHER, revision);
@@ -222,9 +222,9 @@ impl Stream for WatchStream {
             if let Some(answer) = this.answers.pop_front() {
                 return Poll::Ready(Some(Ok(answer)));
             }
-            // A stream that always has something to do would keep the node and all other clients from their turns.
+            // Without yielding, an always-ready stream would starve the node and all other clients.
             ready!(pin!(consume_budget()).poll(cx));
-            // Requests come first: clients wait for the answer to one before they send the next.
+            // Requests have priority: clients wait for each response before they send the next request.
             if let Some(requests) = &mut this.requests {
                 match requests.poll_next_unpin(cx) {
                     Poll::Ready(Some(Ok(request))) => {
@@ -235,13 +235,13 @@ impl Stream for WatchStream {
                         this.end = None;
                         return Poll::Ready(Some(Err(status)));
                     }
-                    // A client that has nothing more to ask still listens.
+                    // A client that has closed its sending side still receives events.
                     Poll::Ready(None) => this.requests = None,
                     Poll::Pending => {}
                 }
             }
             let notice = this.watchers.poll_next(&mut this.waker.context(cx, this.watchers.len()));
-            // Only now: a client that has lost a permission sees nothing that happened later.
+            // Check permissions after polling the feeds, so that a client never sees an event that follows a revocation.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);
             }

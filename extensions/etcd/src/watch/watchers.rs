@@ -1,6 +1,6 @@
-//! [`Watchers`]: the watchers of one stream, by their ids.
+//! [`Watchers`]: the watchers of 1 stream, by ID.
 //!
-//! Watchers that ask for the same from the same revision on are coalesced: they share one [`Feed`], whose events are encoded once.
+//! Watchers with the same options and start revision are coalesced: they share 1 [`Feed`], whose events are encoded once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::{Context, Poll, ready};
@@ -12,26 +12,26 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::watch::feed::{Feed, FeedHandle, FeedId, Notice, Wish};
 
-/// The watchers of one stream.
+/// The watchers of 1 stream.
 #[derive(Default)]
 pub(super) struct Watchers {
     feeds: SelectAll<Feed>,
     groups: HashMap<FeedId, Group>,
-    /// The newest feed of each wish, which further watchers may join.
+    /// The newest feed for each set of options. Further watchers may join it.
     joinable: HashMap<Wish, FeedId>,
-    /// Each watcher that the client knows of, with its share of the member's budget.
+    /// The feed of each active watcher, and its share of the member's memory budget.
     by_id: BTreeMap<i64, (FeedId, OwnedSemaphorePermit)>,
     next_feed: FeedId,
-    /// The next id that the server chooses. It never goes back: a client may still receive events of an earlier watcher.
+    /// The next automatic watcher ID. It never decreases, because a client may still receive events of an earlier watcher.
     next_id: i64,
 }
 
-/// The watchers of one feed.
+/// The watchers that share 1 feed.
 struct Group {
     wish: Wish,
     feed: FeedHandle,
     ids: BTreeSet<i64>,
-    /// It had no events since the last progress notification was due.
+    /// Whether the feed had no events since the last progress notification was due.
     is_idle: bool,
 }
 
@@ -44,7 +44,7 @@ impl Watchers {
         self.by_id.contains_key(&id)
     }
 
-    /// An id that no watcher has.
+    /// Returns an unused watcher ID.
     pub(super) fn choose_id(&mut self) -> i64 {
         while self.contains(self.next_id) {
             self.next_id += 1;
@@ -53,7 +53,7 @@ impl Watchers {
         self.next_id - 1
     }
 
-    /// Adds a watcher with a free id, which sees the changes from `first` on.
+    /// Adds a watcher that receives the changes from the revision `first` on. `id` must be unused.
     pub(super) fn add(
         &mut self,
         id: i64,
@@ -74,7 +74,7 @@ impl Watchers {
         self.next_feed += 1;
         let (feed, handle) = Feed::new(id, &wish, watches.watch(wish.range.clone(), Some(first)));
         self.feeds.push(feed);
-        // Clients expect the fragments of one watcher in a row.
+        // Fragmenting watchers are not coalesced, because clients expect the fragments for 1 watcher consecutively.
         if !wish.accepts_fragments {
             self.joinable.insert(wish.clone(), id);
         }
@@ -82,7 +82,7 @@ impl Watchers {
         id
     }
 
-    /// Ends a watcher. Returns whether there was one.
+    /// Removes a watcher. Returns false if it did not exist.
     pub(super) fn remove(&mut self, id: i64) -> bool {
         let Some((feed, _)) = self.by_id.remove(&id) else { return false };
         let is_last =
@@ -96,30 +96,30 @@ impl Watchers {
         true
     }
 
-    /// The keys of each watcher.
+    /// Returns the ID and the key range of each watcher.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
         self.by_id.iter().filter_map(|(id, (feed, _))| Some((*id, &self.groups.get(feed)?.wish.range)))
     }
 
-    /// The next notice of any feed.
+    /// Polls for the next update of any feed.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(FeedId, Notice)> {
-        // Without feeds, only a request of the client can bring one.
+        // Without feeds no waker is needed: only a client request can add a feed.
         let Some((feed, notice)) = ready!(self.feeds.poll_next_unpin(cx)) else { return Poll::Pending };
         self.groups.entry(feed).and_modify(|group| group.is_idle = false);
         Poll::Ready((feed, notice))
     }
 
-    /// The watchers that a feed still has.
+    /// Returns the IDs of a feed's remaining watchers.
     pub(super) fn of(&self, feed: FeedId) -> Vec<i64> {
         self.groups.get(&feed).map(|group| group.ids.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// The revision up to which all watchers have seen everything; `None` without watchers, or while one has more to show.
+    /// Returns the revision up to which all watchers have received all events. `None` without watchers, or while events are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
         self.groups.values().map(|group| group.feed.progress()).min().flatten()
     }
 
-    /// The watchers that want progress notifications and had no events since the last call, and how far each is.
+    /// Returns the ID and progress of each watcher that requested progress notifications and had no events since the last call.
     pub(super) fn take_idle(&mut self) -> Vec<(i64, Revision)> {
         let mut idle = Vec::new();
         for group in self.groups.values_mut().filter(|group| group.wish.is_notified) {
@@ -164,7 +164,7 @@ mod tests {
             self.store.apply(at, Command::Transaction(Transaction::new().then(Put::new("a", "1")))).unwrap();
         }
 
-        /// For each notice that waits: its watchers, and the revisions of its events.
+        /// Returns the watchers and the event revisions of each pending update.
         fn shown(&mut self) -> BTreeSet<(Vec<i64>, Vec<u64>)> {
             let (mut shown, mut cx) = (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
             while let Poll::Ready((feed, Notice::Changes(_, answers))) = self.watchers.poll_next(&mut cx) {
@@ -183,7 +183,7 @@ mod tests {
         stream.watch(2, 2, &plain);
         stream.watch(3, 2, &WatchCreateRequest { prev_kv: true, ..plain.clone() });
         stream.put();
-        // The feed of the first two has yet to show the revision before.
+        // The feed of watchers 1 and 2 has not delivered revision 2 yet, so watcher 4 cannot join it.
         stream.watch(4, 3, &plain);
         stream.put();
         assert_eq!(

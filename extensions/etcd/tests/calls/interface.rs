@@ -1,4 +1,4 @@
-//! [`Interface`]: calls any method by its name, with messages as text.
+//! [`DynamicClient`]: calls any gRPC method by name, with messages in protobuf's text format.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -16,18 +16,18 @@ use tonic::{Request, Status, Streaming};
 pub(crate) struct Interface {
     pool: DescriptorPool,
     channel: Channel,
-    /// The tokens of users.
+    /// The latest token of each user.
     tokens: Mutex<HashMap<String, String>>,
 }
 
-/// A stream of requests and answers.
+/// An open bidirectional stream.
 pub(crate) struct Stream {
     method: MethodDescriptor,
     requests: UnboundedSender<Bytes>,
     answers: Result<Streaming<Bytes>, Status>,
 }
 
-/// Messages pass as bytes.
+/// A codec that passes messages through as bytes.
 #[derive(Clone, Copy, Default)]
 struct AsBytes;
 
@@ -96,7 +96,7 @@ impl Interface {
         request
     }
 
-    /// The answer as text, or the code and text of the refusal.
+    /// Calls a unary method. Returns the response as text, or the error's code and message.
     pub(crate) async fn call(&self, user: Option<&str>, name: &str, request: &str) -> String {
         let method = self.method(name);
         let message = encoded(method.input(), request);
@@ -115,7 +115,7 @@ impl Interface {
         shown(&method, answer)
     }
 
-    /// Opens the stream that this first request is for.
+    /// Opens a keep-alive or watch stream, depending on the first `request`, and sends that request.
     pub(crate) async fn open(&self, user: Option<&str>, request: &str) -> Stream {
         let method =
             self.method(if request.starts_with("id:") { "Lease/LeaseKeepAlive" } else { "Watch/Watch" });
@@ -154,7 +154,7 @@ fn encoded(message: MessageDescriptor, text: &str) -> Bytes {
     parsed.unwrap_or_else(|error| panic!("{text}: {error}")).encode_to_vec().into()
 }
 
-/// Without what differs from cluster to cluster.
+/// Formats a response, without the fields that differ between clusters.
 fn shown(method: &MethodDescriptor, answer: Result<Bytes, Status>) -> String {
     let answer = match answer {
         Ok(answer) => answer,

@@ -1,15 +1,15 @@
-//! The table of calls: what clients of etcd ask, and what etcd answers. It runs against our server.
+//! Golden tests: replays a table of etcd requests against this server, and compares the responses with etcd's.
 //!
-//! The answers were recorded from etcd itself, whose address the variable `ETCD` gives. It has to be new, and the test then compares that one:
+//! The responses were recorded from etcd. If the variable `ETCD` has the URL of a fresh etcd, the test runs against that server instead:
 //!
 //! ```text
-//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test calls every_call             does the table tell the truth?
-//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test calls every_call    write down what it answers
+//! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test calls every_call             verifies the table
+//! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test calls every_call    records the responses
 //! ```
 //!
-//! A page of the table has a request on each line, and below it, indented, the answer. Messages are in protobuf's text form.
-//! `KV/Put key: "a"` is a call, `w < create_request {...}` sends on the stream w, and `w >` waits for its next answer. `ann | KV/Put ...` is a
-//! call with the token that ann got last from `Auth/Authenticate`.
+//! Each file of the table has 1 request per line, followed by the indented response. Messages are in protobuf's text format.
+//! `KV/Put key: "a"` is a unary call, `w < create_request {...}` sends on the stream `w`, and `w >` waits for its next response.
+//! `ann | KV/Put ...` is a call with the token that `Auth/Authenticate` last returned for `ann`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use interface::{Interface, Stream};
 
-/// The pages, in their order: the store goes on from one to the next.
+/// The files of the table, in order. The store's state carries over between them.
 const PAGES: [&str; 7] = [
     "keys.txt",
     "transactions.txt",
@@ -41,7 +41,7 @@ const PAGES: [&str; 7] = [
     "accounts.txt",
 ];
 
-/// A server of ours in this process, which accepts clients there: the first member of a cluster with so many. The others don't run.
+/// Starts member 1 of a cluster of `members` in this process, and returns its client address. The other members do not run.
 async fn first_member(
     members: u64,
     node: NodeConfig,
@@ -62,7 +62,7 @@ async fn first_member(
     (node, address)
 }
 
-/// The same with a plain port for everything, and passwords that are quick to check. Returns its URL.
+/// Starts member 1 of a cluster of `members`, without TLS and with the lowest bcrypt cost. Returns the node and its client URL.
 async fn ours(members: u64, node: NodeConfig) -> (Node<State>, String) {
     let server = ServerConfig::default().bcrypt_cost(4);
     let (node, address) = first_member(members, node, &server, (Offer::Everything, None)).await;
@@ -73,7 +73,7 @@ fn page(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/calls").join(name)
 }
 
-/// The page with the answers that the server gives now.
+/// Replays the requests of a file, and returns its text with the server's actual responses.
 async fn answered(interface: &Interface, page: &str) -> String {
     let (mut text, mut streams) = (String::new(), HashMap::<&str, Stream>::new());
     for line in page.lines().filter(|line| !line.starts_with("  ")) {

@@ -1,4 +1,4 @@
-//! The port for clients beside gRPC: health and metrics over plain HTTP, and TLS.
+//! Tests of the client port other than gRPC: health and metrics over plain HTTP, connection limits and TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// A server with a single member, which accepts clients there.
+/// Starts a cluster of 1 member, and returns its client address.
 async fn serve(offer: Offer, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
     first_member(1, NodeConfig::default(), &ServerConfig::default(), (offer, tls)).await
 }
@@ -89,12 +89,12 @@ async fn a_port_for_metrics_shows_no_key() {
     assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
 }
 
-/// A certificate for this machine with this common name, and its key.
+/// Returns a certificate for `localhost` with the common name `name`, and its key.
 fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
     authority.issue_with(&["localhost"], |params| params.distinguished_name.push(DnType::CommonName, name))
 }
 
-/// The TLS of a member that demands certificates of this authority, and the folder of its files.
+/// Returns a server's TLS configuration that requires client certificates from `authority`, and the directory with its files.
 fn demanding(authority: &Authority) -> (Tls, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: Vec<u8>| {
@@ -105,7 +105,7 @@ fn demanding(authority: &Authority) -> (Tls, TempDir) {
     (Tls::from_files(file("own.pem", certificate), file("key.pem", key), Some(root)).unwrap(), folder)
 }
 
-/// Connects as a client that shows a certificate with this name, or none.
+/// Connects with a client certificate for `name`, or without a certificate.
 async fn connect(
     address: SocketAddr,
     authority: &Authority,
@@ -118,7 +118,7 @@ async fn connect(
     connector.connect("localhost".try_into().unwrap(), TcpStream::connect(address).await.unwrap()).await
 }
 
-/// Puts the key "a" with a certificate of this name. HTTP/1 shows the head of the answer, where gRPC has its refusals.
+/// Puts the key "a" with a client certificate for `name`. Returns the raw HTTP/1 response, whose headers contain any gRPC error.
 async fn put(address: SocketAddr, authority: &Authority, name: &str) -> String {
     let mut stream = connect(address, authority, Some(name)).await.unwrap();
     let request = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\

@@ -1,4 +1,4 @@
-//! What the table of calls cannot show: clients that leave early, permissions that are lost, and a member without a leader.
+//! Tests that the table of recorded calls cannot express: cancelled requests, revoked permissions, and a member without a leader.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-/// How long the machine may take. It may be busy with other things.
+/// Timeout for any step. Generous, because the machine may be loaded.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A connection to the first member of a cluster with so many. The others don't run.
+/// Starts member 1 of a cluster of `members` and connects to it. The other members do not run.
 async fn first_of(members: u64) -> (Node<State>, Channel) {
     let (node, url) =
         crate::ours(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
@@ -84,11 +84,11 @@ async fn who_leaves_the_queue_for_a_lock_holds_nobody_up_and_can_come_back() {
     };
     let first = lock(1).await.unwrap().key;
     for step in 0..100 {
-        // It leaves before, while and after its key is put.
+        // Cancel the request before, while and after its key is put.
         timeout(Duration::from_micros(step * 50), lock(2)).await.unwrap_err();
     }
     let second = tokio::spawn(lock(2));
-    // Behind it, all that came before is done.
+    // Once this put completes, all earlier proposals are applied.
     put(&channel, "", "k").await.unwrap();
     unlock(first).await;
     let second = timeout(PATIENCE, second).await.unwrap().unwrap().unwrap().key;
@@ -156,7 +156,7 @@ async fn a_list_in_parts_is_the_whole_list() {
 #[tokio::test]
 async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
     let (_node, channel) = first_of(1).await;
-    // More keys than are searched at once, and more bytes than the client takes before it reads.
+    // More keys than are scanned inline, and more bytes than the client buffers without reading.
     let pair = |number: i64| KeyValue {
         key: format!("{number:03}").into(),
         value: vec![7; if number % 100 == 0 { 1 << 20 } else { usize::try_from(number).unwrap() }].into(),
@@ -189,7 +189,7 @@ async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
 async fn a_lease_that_nobody_renews_ends_with_its_keys() {
     let (_node, channel) = first_of(1).await;
     let mut answers = watch(&channel, "").await;
-    // On a busy machine a lease may end before its key is put.
+    // On a loaded machine, a lease may expire before its key is put.
     for id in 1.. {
         let grant = LeaseGrantRequest { ttl: 2, id };
         call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
@@ -219,7 +219,7 @@ async fn each_holder_of_a_lock_is_told_a_higher_fencing_token() {
     assert_eq!(tokens, ["2", "4"], "the revisions that created their keys");
 }
 
-/// Adds the users root and ann, who may do everything with the keys under "a/". Then everybody needs an account.
+/// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys under "a/".
 async fn require_accounts(node: &Node<State>, channel: &Channel) {
     let (root, ann, role) = (|| "root".to_owned(), || "ann".to_owned(), || "r".to_owned());
     for name in [root(), ann()] {

@@ -1,4 +1,4 @@
-//! Three members as processes, which are killed, stopped, started again joined by a fourth, and restored.
+//! Tests with 3 member processes, which are killed, stopped, restarted, joined by a fourth member, and restored.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -15,7 +15,7 @@ use tonic::Code;
 use processes::Cluster;
 use tests::authority::Authority;
 
-/// A watch from the next revision on, of everything.
+/// Returns a request to watch all keys from the next revision on.
 fn everything() -> WatchRequest {
     let (key, range_end) = (b"\0"[..].into(), b"\0"[..].into());
     let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
@@ -33,7 +33,7 @@ async fn members_fail_and_return(engine: &str) {
         for _ in 0..20 {
             revision = cluster.put(1, format!("key-{round}")).await;
         }
-        cluster.start_member(victim, "existing").await; // as charts write it from the second start on
+        cluster.start_member(victim, "existing").await; // as Helm charts do from the second start on
         assert_eq!(cluster.value(victim, format!("key-{round}")).await.unwrap().mod_revision, revision);
     }
     let mut seen = 1;
@@ -126,7 +126,7 @@ async fn a_fourth_member_is_added_as_in_etcd() {
         let fourth = list.members.iter().find(|listed| listed.id == member.id).unwrap();
         assert_eq!((&*fourth.name, &fourth.client_urls), ("n4", &vec![cluster.client_url(4)]));
         if !fourth.is_learner {
-            break; // it has its vote
+            break; // promoted
         }
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }

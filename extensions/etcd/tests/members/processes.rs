@@ -1,4 +1,4 @@
-//! [`Cluster`]: members as processes, and calls to them.
+//! [`Cluster`]: runs members as processes, and sends requests to them.
 
 use std::collections::HashMap;
 use std::os::unix::fs::PermissionsExt;
@@ -25,24 +25,24 @@ use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-etcd");
-/// How long the machine may take. It may be busy with other things.
+/// Timeout for any step. Generous, because the machine may be loaded.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Cluster {
-    /// First, so that they end before their folders go.
+    /// Declared first, so that the processes are killed before their directory is removed.
     members: HashMap<usize, Process>,
     folder: TempDir,
     engine: String,
     client_ports: [u16; 4],
     peer_ports: [u16; 4],
     metrics_ports: [u16; 4],
-    /// What it shows with each call.
+    /// The token that is sent with each call.
     pub(crate) token: Option<String>,
-    /// What the members that are started next share.
+    /// The peer secret for members that are started from now on.
     pub(crate) secret: &'static str,
-    /// If they encrypt: the authority that they trust, their certificate and its key.
+    /// For peer TLS: the trusted authority, the member's certificate and its key.
     pub(crate) certificates: Option<[Vec<u8>; 3]>,
-    /// Their `--initial-cluster-token`.
+    /// The members' `--initial-cluster-token`.
     pub(crate) name: &'static str,
 }
 
@@ -56,7 +56,7 @@ impl Cluster {
         cluster
     }
 
-    /// None of its members runs yet.
+    /// Creates a cluster without starting any member.
     pub(crate) fn before_its_start(engine: &str) -> Self {
         Self {
             folder: TempDir::new().unwrap(),
@@ -85,7 +85,7 @@ impl Cluster {
         self.members.insert(id, Process::start(self.add_flags(&mut Command::new(PROGRAM), id, state)));
     }
 
-    /// Fills the folder of a member with a snapshot. The error is what the program says.
+    /// Runs `restore` for a member. On failure, returns the program's standard error.
     pub(crate) fn restore(&self, id: usize, file: &Path) -> Result<(), String> {
         let ended =
             self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new").output().unwrap();
@@ -115,13 +115,13 @@ impl Cluster {
         command.stdin(Stdio::null())
     }
 
-    /// Starts a member and waits until it answers.
+    /// Starts a member and waits until it serves reads.
     pub(crate) async fn start_member(&mut self, id: usize, state: &str) {
         self.spawn(id, state);
         self.value(id, "none".to_owned()).await;
     }
 
-    /// The modes of a member's data directory, its `origin.json`, its log directory and a file of the log.
+    /// Returns the modes of a member's data directory, its `origin.json`, its log directory and a log file.
     pub(crate) fn modes(&self, id: usize) -> [u32; 4] {
         let data = self.folder.path().join(format!("n{id}"));
         ["", "origin.json", "log", "log/IDENTITY"]
@@ -132,12 +132,12 @@ impl Cluster {
         self.members.remove(&id).unwrap();
     }
 
-    /// Asks a member to stop.
+    /// Sends SIGTERM to a member.
     pub(crate) fn terminate(&self, id: usize) {
         self.members[&id].signal("-TERM");
     }
 
-    /// What its port for metrics shows, once it is open.
+    /// Waits until a member's metrics port is open, and returns the response to `GET /metrics`.
     pub(crate) async fn metrics(&self, id: usize) -> String {
         let begin = Instant::now();
         let mut stream = loop {
@@ -168,7 +168,7 @@ impl Cluster {
         request
     }
 
-    /// The file that `etcdctl snapshot save` would write.
+    /// Returns the bytes that `etcdctl snapshot save` would write.
     pub(crate) async fn snapshot(&self, id: usize) -> Result<Vec<u8>, Status> {
         let path = PathAndQuery::from_static("/etcdserverpb.Maintenance/Snapshot");
         let (mut client, request) = (self.client(id).await?, self.with_token(SnapshotRequest {}));
@@ -181,7 +181,7 @@ impl Cluster {
         Ok(file)
     }
 
-    /// Asks until the member can answer, as clients do.
+    /// Calls a unary method, and retries while the member is unavailable, as clients do.
     pub(crate) async fn call<Q, A>(&self, id: usize, method: &'static str, request: Q) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
@@ -205,7 +205,7 @@ impl Cluster {
         }
     }
 
-    /// Adds the user root and gives it its role. Then every client needs an account. Each step goes to one of these members.
+    /// Adds the user `root`, grants it its role and enables authentication. The array names the member for each of the 3 steps.
     pub(crate) async fn require_accounts(&self, [adds, grants, enables]: [usize; 3]) {
         let root = || "root".to_owned();
         let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
@@ -215,14 +215,14 @@ impl Cluster {
         self.call::<_, AuthEnableResponse>(enables, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
     }
 
-    /// Further calls are those of root, with a token of the first member.
+    /// Logs in as `root` at member 1. All further calls carry the token.
     pub(crate) async fn log_in(&mut self) {
         let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
         let answer: AuthenticateResponse = self.call(1, "Auth/Authenticate", log_in).await.unwrap();
         self.token = Some(answer.token);
     }
 
-    /// Returns the revision of the put.
+    /// Puts a key and returns the new revision.
     pub(crate) async fn put(&self, id: usize, key: String) -> i64 {
         let put = PutRequest { key: key.into(), ..PutRequest::default() };
         let answer: PutResponse = self.call(id, "KV/Put", put).await.unwrap();

@@ -1,4 +1,4 @@
-//! A snapshot is saved, and new clusters begin with it.
+//! Tests that save a snapshot and restore new clusters from it.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ use crate::processes::Cluster;
 const LEASE: i64 = 7;
 const PRIVATE: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
 
-/// Gives a cluster history since a compaction, a long value with a lease, and a user. Returns the oldest and the newest revision.
+/// Writes history after a compaction, a large value with a lease, and a user. Returns the oldest and the newest revision.
 async fn fill(cluster: &Cluster) -> (i64, i64) {
     let mut compacted = 0;
     for key in ["a", "b", "a"] {
@@ -62,7 +62,7 @@ async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
         new.token = token_of_last_copy;
         let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
         assert_eq!(refused.code(), Code::Unauthenticated, "{engine}");
-        // All members take the token of the first, so they have the same key.
+        // All members accept the token from member 1, so they have the same signing key.
         new.log_in().await;
         token_of_last_copy = new.token.clone();
         for (id, revision) in (1..=3).zip(compacted..=newest) {

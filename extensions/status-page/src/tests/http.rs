@@ -1,4 +1,4 @@
-//! What is answered to whom.
+//! Tests of the HTTP server: routes, host checks, authentication and limits.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -17,7 +17,7 @@ fn send(address: SocketAddr, request: &str) -> String {
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = Vec::new();
-    // What was received before a reset counts.
+    // Keep what was received before a connection reset.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8(answer).unwrap()
 }
@@ -88,7 +88,7 @@ fn without_the_password_only_probes_are_answered_and_learn_no_cause() {
     let ask = |path: &str, header: &str| {
         send(page.local_addr(), &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n"))
     };
-    // As curl and Prometheus send them: `prometheus` and `open sesame`, or the password alone.
+    // As curl and Prometheus send them: the user `prometheus` with `open sesame`, or the password alone.
     let right = [
         "Authorization: Basic cHJvbWV0aGV1czpvcGVuIHNlc2FtZQ==\r\n",
         "Authorization: Bearer open sesame\r\n",
@@ -114,10 +114,10 @@ fn without_the_password_only_probes_are_answered_and_learn_no_cause() {
 fn an_open_page_and_wrong_passwords_are_logged() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let lines = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
-    // With a single subscriber, another test's thread could switch a line off for all.
+    // With a single subscriber, another test's thread could disable a call site for all threads.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(lines.finish());
-    // Its tasks run on this thread, whose lines are collected.
+    // The page's tasks must run on this thread, whose log is captured.
     let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let logged = |words: &str| fs::read_to_string(file.path()).unwrap().matches(words).count();
     let needs_none = "needs no password";

@@ -1,4 +1,4 @@
-//! The page as browsers show it.
+//! Tests of the HTML page, mostly in a real browser.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::password::from_base64;
 use crate::respond::{PAGE, PAGE_POLICY};
 use crate::{PagePassword, StatusPageConfig};
 
-/// The text between two marks.
+/// Returns the text between the first `from` and the next `to`.
 fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
     text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("both are there").0
 }
@@ -56,7 +56,7 @@ fn the_policy_names_the_style_and_the_program_of_the_page() {
 
 const MARKUP: &str = "<img src=x onerror=\"window.broken=1\"><b>bold</b>";
 
-/// A status with markup in every text that comes from the cluster.
+/// Returns a fake node with HTML markup in every text that comes from the cluster.
 fn with_markup() -> Scripted {
     let mut connections = vec![
         connection(2, ConnectionState::Closed, Some(MARKUP)),
@@ -69,7 +69,7 @@ fn with_markup() -> Scripted {
     Scripted { cluster: MARKUP, status: status.into(), answers: true }
 }
 
-/// Texts that differ too little from their ground, by the contrast that WCAG 2 defines and asks of small text (AA).
+/// JavaScript that lists the texts whose contrast with their background is below WCAG 2 level AA for small text.
 const FAINT: &str = r#"(() => {
   const parts = color => color.match(/[\d.]+/g).map(Number);
   const light = ([r, g, b]) => [r, g, b].map(c => (c /= 255) <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4)
@@ -90,7 +90,7 @@ const FAINT: &str = r#"(() => {
   return texts.length < 20 ? "no texts" : texts.filter(e => ratio(e) < 4.5).map(e => `${e.textContent}: ${ratio(e)}`).join();
 })()"#;
 
-/// Saves a picture of the whole page, if `QUORATE_SCREENSHOTS` names a folder for it.
+/// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
 fn picture(browser: &mut Browser, name: &str) {
     let Some(folder) = env::var_os("QUORATE_SCREENSHOTS") else { return };
     let picture = browser.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));

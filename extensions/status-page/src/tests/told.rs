@@ -1,4 +1,4 @@
-//! What is said of a status.
+//! Tests of the JSON report for various statuses.
 
 use consensus_api::{ConnectionState, Index, Membership, NodeId, Role, StoreId};
 use node::{Status, StoreRefusal};

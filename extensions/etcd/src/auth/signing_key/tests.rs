@@ -1,4 +1,4 @@
-//! Clusters that begin with the same accounts and the same key, as restored copies do.
+//! Tests of clusters that start with the same accounts and the same signing key, as restored copies do.
 
 use std::io::Cursor;
 
@@ -15,7 +15,7 @@ use crate::{ServerConfig, State};
 
 const CLUSTER: &str = "restored";
 
-/// A state whose key was generated for another cluster.
+/// Returns a state whose signing key was generated for another cluster.
 fn original() -> State {
     let (mut accounts, root) = (Accounts::default(), || "root".to_owned());
     let password = Some(Hidden(bcrypt::hash("secret", 4).unwrap()));
@@ -48,7 +48,7 @@ async fn restored(state: &State) -> (Member, TempDir) {
     (Member::new(node, feeds, &ServerConfig::default()), directory)
 }
 
-/// A token of root that the key of this state has signed.
+/// Returns a token for `root`, signed with the key of `state`.
 fn token_of(state: &State) -> String {
     let (since, revision) = (state.accounts.password("root").unwrap().1, state.accounts.revision());
     let claims = Claims { user: "root".to_owned(), since, revision, ends_ms: u64::MAX };

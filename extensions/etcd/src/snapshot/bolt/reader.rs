@@ -1,6 +1,6 @@
-//! [`Reader`]: reads the buckets of a bbolt file, and trusts no number in it.
+//! [`Reader`]: reads the buckets of an untrusted bbolt file.
 //!
-//! It reads each page once at most, and no page hands out more bytes than it has. So time and memory are bounded by the length of the file.
+//! Each page is read at most once, and yields no more bytes than it contains. Time and memory are therefore bounded by the file's length.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::snapshot::{cut_off, damaged, foreign};
 
-/// bbolt takes the page size of the machine that creates the file.
+/// Limits of the page size. bbolt uses the page size of the machine that creates the file.
 const PAGE_BYTES_MIN: u64 = 512;
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
@@ -21,9 +21,9 @@ const PAGE_BYTES_MAX: u64 = 1 << 20;
 pub(in crate::snapshot) struct Reader<F> {
     file: F,
     page_bytes: u64,
-    /// For each page of the file.
+    /// Whether each page was already read, by page ID.
     is_read: Vec<bool>,
-    /// Those that were not read yet, by name.
+    /// The headers of the unread buckets, by name.
     buckets: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -34,17 +34,17 @@ struct Meta {
     transaction: u64,
 }
 
-/// What a page holds.
+/// An element of a branch or leaf page.
 enum Element<'a> {
     Child(u64),
     Entry { flags: u32, key: &'a [u8], value: &'a [u8] },
 }
 
 impl<F: Read + Seek> Reader<F> {
-    /// Finds the buckets in the first so many bytes of the file.
+    /// Opens the database in the first `file_bytes` of the file, and reads its list of buckets.
     pub(in crate::snapshot) fn open(mut file: F, file_bytes: u64) -> io::Result<Self> {
         let first = Meta::read(&mut file, 0, file_bytes)?;
-        // bbolt would do with one sound meta page. That may be the earlier one, and then revisions would go back unnoticed.
+        // bbolt accepts a file with 1 valid meta page. That page may be the older, which would roll revisions back unnoticed.
         let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
         let meta = if second.transaction > first.transaction { second } else { first };
         if meta.pages > file_bytes / meta.page_bytes {
@@ -60,12 +60,12 @@ impl<F: Read + Seek> Reader<F> {
         Ok(Self { buckets, ..reader })
     }
 
-    /// Whether there is such a bucket that was not read yet.
+    /// Returns true if the bucket exists and was not read yet.
     pub(in crate::snapshot) fn has(&self, name: &str) -> bool {
         self.buckets.contains_key(name.as_bytes())
     }
 
-    /// Calls `each` with the keys of a bucket and their values, in order. A bucket that is not there, or was read before, has none.
+    /// Calls `each` with every key and value of a bucket, in order. A missing or already read bucket counts as empty.
     pub(in crate::snapshot) fn read(
         &mut self,
         name: &str,
@@ -82,7 +82,7 @@ impl<F: Read + Seek> Reader<F> {
         self.walk(root, 0, each)
     }
 
-    /// Goes through a tree whose entries have these flags. It does not recurse, because the file decides how deep the tree is.
+    /// Traverses a tree whose entries must have the flags `expected`. Iterative, because the file controls the depth.
     fn walk(
         &mut self,
         mut page: Vec<u8>,
@@ -111,7 +111,7 @@ impl<F: Read + Seek> Reader<F> {
         }
     }
 
-    /// A page, with the further ones that belong to it.
+    /// Reads a page and its overflow pages.
     fn page(&mut self, id: u64) -> io::Result<Vec<u8>> {
         self.claim(id)?;
         let mut page = vec![0; self.page_bytes as usize];
@@ -128,7 +128,7 @@ impl<F: Read + Seek> Reader<F> {
         Ok(page)
     }
 
-    /// Refuses a page that is not in the file, or that was read before: so no cycle is followed.
+    /// Marks a page as read. Rejects a page that is outside the file or was already read, which prevents cycles.
     fn claim(&mut self, id: u64) -> io::Result<()> {
         let is_read = usize::try_from(id).ok().and_then(|id| self.is_read.get_mut(id));
         match is_read.map(|is_read| mem::replace(is_read, true)) {
@@ -162,14 +162,14 @@ impl Meta {
     }
 }
 
-/// The elements of a branch or a leaf. `None` if the page is neither, or they don't fit into it.
+/// Parses the elements of a branch or leaf. Returns `None` for another kind of page, or if the elements exceed the page.
 fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut header = page.get(8..HEADER_BYTES)?;
     let (kind, count) = (header.get_u16_le(), usize::from(header.get_u16_le()));
     if kind != BRANCH && kind != LEAF {
         return None;
     }
-    // Entries that overlap could hand out the same bytes thousands of times.
+    // Overlapping entries could yield the same bytes thousands of times.
     let mut unused = page.len();
     let element = |index: usize| {
         let from = page.get(HEADER_BYTES + index * ELEMENT_BYTES..)?;

@@ -1,4 +1,4 @@
-//! Files are read as they were written, and damaged ones are refused.
+//! Tests that bbolt files round-trip, and that damaged files are rejected.
 
 use std::io::{self, Cursor};
 
@@ -11,7 +11,7 @@ const PAGE: usize = 4096;
 
 type Entries = Vec<(Bytes, Bytes)>;
 
-/// Long keys make deep trees, and long values pages of several pages.
+/// Returns random entries. Long keys produce deep trees, and long values produce overflow pages.
 fn entries(dice: &mut Prng, count: u64, key_bytes_max: u64) -> Entries {
     let entry = |number: u64| {
         let mut key = number.to_be_bytes().to_vec();
@@ -47,7 +47,7 @@ fn read(file: &[u8]) -> io::Result<Entries> {
     Ok(found)
 }
 
-/// Where each page begins, with its kind and the number of its elements.
+/// Returns the offset, the kind and the number of elements of each page.
 fn pages(file: &[u8]) -> Vec<(usize, u16, u16)> {
     let (mut pages, mut at) = (Vec::new(), 0);
     while at < file.len() {
@@ -58,7 +58,7 @@ fn pages(file: &[u8]) -> Vec<(usize, u16, u16)> {
     pages
 }
 
-/// The levels of branches above the first leaf, from the last branch of the file down.
+/// Returns the number of branch levels from the file's last branch page down to its first leaf.
 fn branch_levels(file: &[u8]) -> usize {
     let is_branch = |at: &usize| (&file[at + 8..]).get_u16_le() == BRANCH;
     let root = pages(file).into_iter().map(|(at, ..)| at).rfind(is_branch);
@@ -87,7 +87,7 @@ fn flipped_bytes_never_make_more_than_the_file_holds() {
     let mut file = written(&entries(dice, 40, 1500), PAGE);
     let (pages, mut refused) = (pages(&file), 0);
     for _ in 0..4000 {
-        // The beginning of a page has the numbers that the reader follows.
+        // The start of a page holds the IDs, offsets and lengths that the reader follows.
         let at = pages[dice.below(pages.len() as u64) as usize].0 + dice.below(80) as usize;
         let flipped = if dice.below(2) == 0 { 1 << dice.below(8) } else { dice.roll() as u8 };
         file[at] ^= flipped;

@@ -1,7 +1,7 @@
-//! [`Writer`]: makes a bbolt file piece by piece, from its first byte to its last.
+//! [`Writer`]: produces a bbolt file sequentially, in chunks.
 //!
-//! Each tree grows from its leaves, and a page is written before its parent, so the writer holds one unfinished page of each level. The meta
-//! pages come first and name the last page: a first pass, which only counts, finds it.
+//! Each tree is built bottom-up, and a page is written before its parent, so the writer holds only 1 unfinished page per level. The meta
+//! pages come first but refer to the last page. A first pass, which only counts pages, determines its ID.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,12 +13,12 @@ use super::{
 };
 
 const PAGE_BYTES: usize = 4096;
-/// The empty list of free pages follows the meta pages, and the trees follow it.
+/// ID of the empty free list, which follows the meta pages and precedes the trees.
 const FREE_LIST_PAGE: u64 = 2;
-/// bbolt panics when it deletes below a branch with fewer children.
+/// Minimum number of children of a branch. bbolt panics when it deletes below a branch with fewer.
 const ELEMENTS_MIN: usize = 2;
 
-/// A name, and keys with their values in the order of the keys.
+/// A bucket to write: its name, and its entries in key order.
 pub(in crate::snapshot) struct Bucket {
     name: &'static str,
     entries: Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>,
@@ -33,20 +33,20 @@ impl Bucket {
     }
 }
 
-/// Makes a bbolt file piece by piece.
+/// Produces a bbolt file in chunks.
 pub(in crate::snapshot) struct Writer {
-    /// Those that are not written to their ends.
+    /// The buckets that are not completely written.
     buckets: VecDeque<Bucket>,
-    /// The tree of the first one.
+    /// The tree of the first bucket in `buckets`.
     tree: Tree,
-    /// The tree of all buckets, until it is written.
+    /// The root tree, which lists all buckets. `None` once it is written.
     directory: Option<Tree>,
     pages: Pages,
     file_bytes: u64,
 }
 
 impl Writer {
-    /// Goes through the buckets once. `buckets` gives the same each time.
+    /// Creates a writer, after a first pass that counts the pages. `buckets` is called twice and must return the same entries.
     pub(in crate::snapshot) fn new(buckets: impl Fn() -> Vec<Bucket>) -> Self {
         let mut counting = Self::of(buckets(), None);
         while counting.step() {}
@@ -66,18 +66,18 @@ impl Writer {
         }
     }
 
-    /// The length of the whole file.
+    /// Returns the length of the whole file.
     pub(in crate::snapshot) const fn file_bytes(&self) -> u64 {
         self.file_bytes
     }
 
-    /// The next pages: so many bytes at least, unless the file ends before.
+    /// Returns the next pages: at least `bytes_min` bytes, unless the file ends first.
     pub(in crate::snapshot) fn piece(&mut self, bytes_min: usize) -> Vec<u8> {
         while self.pages.unsent.as_ref().is_some_and(|unsent| unsent.len() < bytes_min) && self.step() {}
         self.pages.unsent.as_mut().map(mem::take).unwrap_or_default()
     }
 
-    /// Takes one entry, or ends one tree. Returns whether there was any.
+    /// Adds 1 entry or finishes 1 tree. Returns false if nothing was left to do.
     fn step(&mut self) -> bool {
         let Some(mut directory) = self.directory.take() else { return false };
         let Some(bucket) = self.buckets.front_mut() else {
@@ -97,7 +97,7 @@ impl Writer {
     }
 }
 
-/// Of a leaf, with a value; or of a branch, with a child.
+/// An element of a leaf, which uses `value`, or of a branch, which uses `child`.
 struct Element {
     key: Bytes,
     value: Bytes,
@@ -112,9 +112,9 @@ impl Element {
 
 #[derive(Default)]
 struct Tree {
-    /// The elements that are in no page yet: those of a leaf first, then those of each branch above it.
+    /// The elements that are not yet in a page, by height. Index 0 is the leaf level.
     levels: Vec<Level>,
-    /// Of the elements of its leaves.
+    /// The flags of all leaf elements.
     flags: u32,
 }
 
@@ -125,7 +125,7 @@ struct Level {
 }
 
 impl Tree {
-    /// Adds an element. A full page is written only once there are enough elements for the one behind it.
+    /// Adds an element at `height`. A full page is written only once there are enough elements for the next page.
     fn add(&mut self, height: usize, element: Element, pages: &mut Pages) {
         if height == self.levels.len() {
             self.levels.push(Level::default());
@@ -148,7 +148,7 @@ impl Tree {
         self.add(height + 1, Element { key, value: Bytes::new(), child }, pages);
     }
 
-    /// Writes what is left, and returns the root.
+    /// Writes the remaining elements, and returns the ID of the root page.
     fn finish(mut self, pages: &mut Pages) -> u64 {
         let mut height = 0;
         while height + 1 < self.levels.len() {
@@ -162,14 +162,14 @@ impl Tree {
 
 struct Pages {
     next: u64,
-    /// The one that was written last.
+    /// ID of the page that was written last.
     last: u64,
-    /// `None` while they are only counted.
+    /// Encoded pages that the caller has not taken yet. `None` during the counting pass.
     unsent: Option<Vec<u8>>,
 }
 
 impl Pages {
-    /// Writes a leaf, or a branch so high above the leaves, and returns its id.
+    /// Writes a leaf (`height` 0) or a branch, and returns its page ID.
     fn write(&mut self, height: usize, flags: u32, elements: &[Element]) -> u64 {
         let count = (HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>()).div_ceil(PAGE_BYTES);
         self.last = self.next;
@@ -206,14 +206,14 @@ fn put_header(out: &mut Vec<u8>, id: u64, kind: u16, elements: usize, further_pa
     out.put_u32_le(further_pages as u32);
 }
 
-/// The meta pages and the list of free pages, of a file with this root and so many pages.
+/// Encodes the meta pages and the free list of a file with `pages` pages and the root page `root`.
 fn beginning(root: u64, pages: u64) -> Vec<u8> {
     let mut out = Vec::new();
     for id in 0..FREE_LIST_PAGE {
         put_header(&mut out, id, META, 0, 0);
         let meta = out.len();
         [MAGIC, VERSION, PAGE_BYTES as u32, 0].into_iter().for_each(|number| out.put_u32_le(number));
-        // bbolt expects each transaction in the page of its parity.
+        // bbolt expects transaction N in meta page N % 2.
         [root, 0, FREE_LIST_PAGE, pages, id].into_iter().for_each(|number| out.put_u64_le(number));
         let sum = checksum(&out[meta..]);
         out.put_u64_le(sum);
