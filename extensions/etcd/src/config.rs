@@ -16,6 +16,6 @@ options! {
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// The maximum number of connections per port. Further clients wait. Each connection uses a file descriptor, and the log needs some too.
         connections_max: usize = [65_536] in [1 ..],
-        busy_poll: bool = [true] in [any],
     }
+    ignored { busy_poll: bool = true, }
 }

@@ -34,7 +34,6 @@
 
 mod accounts;
 mod auth;
-mod busy_poll;
 mod cluster;
 mod common_name;
 mod compaction;

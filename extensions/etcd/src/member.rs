@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +12,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
 use crate::accounts::{Accounts, Caller};
-use crate::busy_poll::BusyPoll;
 use crate::config::ServerConfig;
 use crate::passwords::Passwords;
 use crate::queue::{Contender, Contenders};
@@ -50,7 +48,6 @@ struct Shared {
     listed_keys: Arc<Semaphore>,
     watcher_bytes: Arc<Semaphore>,
     watch_scheduler: WatchScheduler,
-    busy_poll: Option<BusyPoll>,
     token_lifetime: Duration,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
@@ -67,11 +64,6 @@ impl Member {
         let standing = standing::of(status.clone(), config.election_timeout.saturating_mul(3));
         let (watch_scheduler, wake_in_turns) = WatchScheduler::new();
         tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_turns));
-        let polls = config.busy_poll && available_parallelism().is_ok_and(|processors| processors.get() > 1);
-        let busy_poll = polls.then(|| BusyPoll::new(feeds.applied())).map(|(busy_poll, polling)| {
-            tokio::spawn(node.supervise("busy polling", polling));
-            busy_poll
-        });
         let shared = Shared {
             node,
             feeds,
@@ -81,7 +73,6 @@ impl Member {
             listed_keys: Arc::new(Semaphore::new(LISTED_KEYS_MAX)),
             watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
             watch_scheduler,
-            busy_poll,
             token_lifetime: config.token_lifetime,
             cluster_id,
             status,
@@ -207,7 +198,6 @@ impl Member {
     }
 
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Status> {
-        let _under_way = self.shared.busy_poll.as_ref().map(BusyPoll::begin_request);
         let answer = self.shared.node.propose(command).await.map_err(|error| status::of_error(&error))?;
         answer.map_err(|refusal| status::of_answer(&refusal))
     }
@@ -218,8 +208,6 @@ impl Member {
         level: ReadLevel,
         read: impl FnOnce(&State) -> A + Send + 'static,
     ) -> Result<A, Status> {
-        let busy_poll = self.shared.busy_poll.as_ref().filter(|_| matches!(level, ReadLevel::Linearizable));
-        let _under_way = busy_poll.map(BusyPoll::begin_request);
         self.shared.node.read_at(level, read).await.map_err(|error| status::of_error(&error))
     }
 

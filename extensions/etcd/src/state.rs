@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
-use crate::busy_poll::Applied;
 
 /// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32, little-endian), and the store's snapshot.
 const MAGIC: &[u8; 8] = b"QRETCD01";
@@ -48,7 +47,6 @@ pub struct State {
 struct Published {
     accounts: watch::Sender<Arc<Accounts>>,
     log_time_ms: AtomicU64,
-    applied: Arc<Applied>,
 }
 
 /// The change feeds of a [`State`] that a [`Server`](crate::Server) subscribes to: key events, accounts and log time.
@@ -66,10 +64,6 @@ impl Feeds {
 
     pub(crate) fn accounts_now(&self) -> Arc<Accounts> {
         self.published.accounts.borrow().clone()
-    }
-
-    pub(crate) fn applied(&self) -> Arc<Applied> {
-        self.published.applied.clone()
     }
 
     /// Returns the log time of the last applied command.
@@ -174,7 +168,6 @@ impl StateMachine for State {
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         self.published.log_time_ms.store(at.time.0, Ordering::Relaxed);
-        self.published.applied.count();
         match command {
             Command::Store(command) => self.carry_out(at, &Caller::Nobody, command),
             Command::As(caller, command) => self.carry_out(at, &caller, command),

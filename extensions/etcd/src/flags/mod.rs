@@ -116,11 +116,18 @@ impl Flags {
     fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
         let is_off = value.is_empty() || entry.is_switch && is_off(value);
         match entry.effect {
-            Effect::Some { .. } if entry.is_switch && !is_off && !is_on(value) => {
+            Effect::Some { .. } | Effect::Deprecated(_) if entry.is_switch && !is_off && !is_on(value) => {
                 return Err(format!("{given_as} is {value:?}: write true or false"));
             }
             Effect::Some { .. } => {
                 self.values.insert(entry.name, value.to_owned());
+            }
+            Effect::Deprecated(why) => {
+                // Recorded, so that the flag takes precedence over its environment variable.
+                self.values.insert(entry.name, value.to_owned());
+                if !value.is_empty() {
+                    self.notes.push(format!("{given_as} is deprecated and has no effect: {why}; remove it"));
+                }
             }
             Effect::None(why) if !is_off => self.notes.push(format!("{given_as} has no effect here: {why}")),
             Effect::Refused(remedy) if !is_off => {

@@ -231,7 +231,6 @@ fn server(flags: &Flags, timing: &NodeConfig) -> Result<ServerConfig, String> {
     let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
     let config = ServerConfig::default()
         .election_timeout(timing.election_timeout_min)
-        .busy_poll(flags.is_on("busy-poll"))
         .token_lifetime(Duration::from_secs(seconds))
         .bcrypt_cost(
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,

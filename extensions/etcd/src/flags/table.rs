@@ -18,6 +18,8 @@ pub(super) enum Effect {
     Some { default: &'static str, help: &'static str },
     /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
     None(&'static str),
+    /// The flag belongs to this server and is ignored for this reason. Its value is still validated.
+    Deprecated(&'static str),
     /// The flag is rejected, with this remedy.
     Refused(&'static str),
 }
@@ -36,6 +38,10 @@ const fn idle(name: &'static str, why: &'static str) -> Entry {
 
 const fn idle_switch(name: &'static str, why: &'static str) -> Entry {
     Entry { name, is_switch: true, effect: Effect::None(why) }
+}
+
+const fn deprecated_switch(name: &'static str, why: &'static str) -> Entry {
+    Entry { name, is_switch: true, effect: Effect::Deprecated(why) }
 }
 
 const fn refused(name: &'static str, remedy: &'static str) -> Entry {
@@ -104,11 +110,7 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     used("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
     used("bcrypt-cost", "10", "how hard passwords are to guess from their hashes, from 4 to 31"),
-    used_switch(
-        "busy-poll",
-        "true",
-        "whether it polls instead of sleeping while one client sends requests without a pause",
-    ),
+    deprecated_switch("busy-poll", "members do not busy-poll"),
     used("log-level", "info", "error, warn, info, debug or trace"),
     idle("snapshot-count", "a snapshot is taken after 256 MiB of log"),
     idle("max-snapshots", NO_FILE),

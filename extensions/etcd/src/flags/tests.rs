@@ -37,14 +37,26 @@ fn a_flag_has_one_dash_or_two_and_a_space_or_an_equals_sign() {
 }
 
 #[test]
-fn a_switch_has_its_default_and_takes_only_true_or_false() {
-    let polls = |arguments| settings(arguments).map(|settings| settings.server.busy_poll);
-    assert_eq!(
-        [polls(&[]), polls(&["--busy-poll"]), polls(&["--busy-poll="])],
-        [Ok(true), Ok(true), Ok(true)]
-    );
-    assert_eq!(polls(&["--busy-poll=false"]), Ok(false));
-    assert_eq!(polls(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
+fn switch_without_value_is_true_and_other_words_are_rejected() {
+    let is_on = |arguments| read(arguments, &[]).map(|flags| flags.is_on("client-cert-auth"));
+    assert_eq!(is_on(&["--client-cert-auth"]), Ok(true));
+    for arguments in [&[][..], &["--client-cert-auth="], &["--client-cert-auth=false"]] {
+        assert_eq!(is_on(arguments), Ok(false), "{arguments:?}");
+    }
+    let error = is_on(&["--client-cert-auth=off"]).unwrap_err();
+    assert_eq!(error, r#"--client-cert-auth is "off": write true or false"#);
+}
+
+#[test]
+fn busy_poll_flag_is_validated_and_only_warns() {
+    let default = settings(&[]).unwrap().server;
+    for (flag, warnings) in [("--busy-poll", 1), ("--busy-poll=false", 1), ("--busy-poll=", 0)] {
+        let flags = read(&[flag], &[("ETCD_BUSY_POLL", "overridden")]).unwrap();
+        assert_eq!(flags.notes.len(), warnings, "{flag}");
+        assert!(flags.notes.iter().all(|warning| warning.contains("is deprecated and has no effect")));
+        assert_eq!(Settings::of(&flags).unwrap().server, default, "{flag}");
+    }
+    assert_eq!(settings(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
 }
 
 #[test]
