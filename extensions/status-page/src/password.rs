@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
@@ -117,22 +119,14 @@ fn given(header: &[u8]) -> Option<Vec<u8>> {
     Some(decoded.split_off(colon + 1))
 }
 
-/// Standard base64 (RFC 4648) without padding. The unused bits of the last digit may have any value.
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-/// Decodes base64 leniently: ignores any amount of padding, and a last digit that completes no byte. Returns `None` for other characters.
-pub(crate) fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let end = text.iter().rposition(|digit| *digit != b'=').map_or(0, |last| last + 1);
-    let (mut bytes, mut held, mut bits) = (Vec::new(), 0_u32, 0);
-    for digit in &text[..end] {
-        let value = DIGITS.iter().position(|known| known == digit)?;
-        (held, bits) = (held << 6 | value as u32, bits + 6);
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((held >> bits) as u8);
-            held &= (1 << bits) - 1;
-        }
-    }
+/// Decodes base64 (RFC 4648) leniently: ignores any amount of padding, and trailing bits that complete no byte.
+fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
+    let digits = text.iter().rposition(|digit| *digit != b'=').map_or(0, |last| last + 1);
+    // The decoder rejects some incomplete groups, so fill the last group with zero bits and drop the extra bytes.
+    let mut groups = text[..digits].to_vec();
+    groups.resize(digits.next_multiple_of(4), b'A');
+    let mut bytes = STANDARD.decode(groups).ok()?;
+    bytes.truncate(digits * 6 / 8);
     Some(bytes)
 }
 
@@ -143,13 +137,25 @@ mod tests {
 
     use super::*;
 
-    fn to_base64(bytes: &[u8]) -> String {
-        let four_digits = |three: &[u8]| {
-            let held = (0..3).fold(0, |held, at| held << 8 | usize::from(*three.get(at).unwrap_or(&0)));
-            let digit = |at| if at > three.len() { b'=' } else { DIGITS[held >> (18 - 6 * at) & 63] };
-            [0, 1, 2, 3].map(|at| char::from(digit(at)))
-        };
-        bytes.chunks(3).flat_map(four_digits).collect()
+    #[test]
+    fn base64_with_odd_padding_or_trailing_bits_is_accepted() {
+        for (text, decoded) in [
+            ("", Some("")),
+            ("===", Some("")),
+            ("YQ", Some("a")),
+            ("YQ=", Some("a")),
+            ("YQ=====", Some("a")),
+            ("YR==", Some("a")),
+            ("YWJ", Some("ab")),
+            ("YWJj/", Some("abc")),
+            ("YWJj!", None),
+            ("YQ==YQ==", None),
+            ("YQ=Q", None),
+            ("YW Jj", None),
+            ("YW-_", None),
+        ] {
+            assert_eq!(from_base64(text.as_bytes()).as_deref(), decoded.map(str::as_bytes), "{text}");
+        }
     }
 
     #[test]
@@ -172,7 +178,7 @@ mod tests {
         fn every_password_arrives_with_any_user(user in "[^:]*", password in vec(any::<u8>(), 0..40)) {
             let pair = [user.as_bytes(), b":", &password].concat();
             for scheme in ["Basic ", "basic ", "BASIC  "] {
-                prop_assert_eq!(given(format!("{scheme}{}", to_base64(&pair)).as_bytes()), Some(password.clone()));
+                prop_assert_eq!(given(format!("{scheme}{}", STANDARD.encode(&pair)).as_bytes()), Some(password.clone()));
             }
         }
 

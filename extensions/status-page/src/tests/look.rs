@@ -6,6 +6,8 @@ use std::time::Duration;
 use std::{env, fs};
 
 use ::tests::browser::Browser;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use consensus_api::{ConnectionState, Index, Membership, NodeId};
 use node::Status;
 use serde_json::json;
@@ -15,7 +17,6 @@ use tokio::runtime::Runtime;
 use super::{
     Scripted, any_port, connection, leader, leader_without_node_3, open, scripted, stopped, without_leader,
 };
-use crate::password::from_base64;
 use crate::respond::{PAGE, PAGE_POLICY};
 use crate::{PagePassword, StatusPageConfig};
 
@@ -29,13 +30,8 @@ fn the_policy_names_the_style_and_the_program_of_the_page() {
     for kind in ["style", "script"] {
         let held = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
         let named = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
-        let hash = Sha256::digest(held);
-        let right = format!("openssl dgst -sha256 -binary | base64, over the content of <{kind}>");
-        assert_eq!(
-            from_base64(named.as_bytes()).as_deref(),
-            Some(&hash[..]),
-            "the page has changed; put in the outcome of: {right}"
-        );
+        let hash = STANDARD.encode(Sha256::digest(held));
+        assert_eq!(named, hash, "<{kind}> has changed; update its hash in PAGE_POLICY");
     }
     let loads = [
         "src=",
@@ -94,7 +90,7 @@ const FAINT: &str = r#"(() => {
 fn picture(browser: &mut Browser, name: &str) {
     let Some(folder) = env::var_os("QUORATE_SCREENSHOTS") else { return };
     let picture = browser.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
-    let bytes = from_base64(picture["data"].as_str().unwrap().as_bytes()).unwrap();
+    let bytes = STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
     fs::write(Path::new(&folder).join(format!("{name}.png")), bytes).unwrap();
 }
 
